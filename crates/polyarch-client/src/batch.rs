@@ -44,7 +44,7 @@ impl Batch {
         Self { client, edits: Vec::new(), saves: Vec::new(), options: Commit::default(), audit_note: None }
     }
 
-    /// Writes a value that replaces all values of the key on the node.
+    /// Writes a value without a context, like [`Client::put`].
     pub fn put(self, keyspace: &str, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
         self.put_with(keyspace, key, value, Supersede::Held)
     }
@@ -60,7 +60,7 @@ impl Batch {
         self.action_with(keyspace, key.as_ref(), Action::Put(value.into()), supersede)
     }
 
-    /// Deletes all values of the key on the node.
+    /// Deletes a key without a context, like [`Client::delete`].
     pub fn delete(self, keyspace: &str, key: impl AsRef<[u8]>) -> Self {
         self.delete_with(keyspace, key, Supersede::Held)
     }

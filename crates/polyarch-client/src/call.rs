@@ -139,6 +139,7 @@ impl Client {
             if is_decided_by_receiver && let Some(commit) = request.request.commit_mut() {
                 commit.idempotency.iter_mut().for_each(|key| key.home = link.server_id());
             }
+            request.home = nodes.dialler().home(&link).filter(|_| is_write);
             let answer = link.call(request, course.deadline).await;
             if let Ok(Ok(response)) = &answer {
                 self.nodes.note_response(index, response, is_write || reads_values);

@@ -27,6 +27,9 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// A plain client does **not** guarantee read-your-writes: after a failover, the next node may not have received the
 /// client's writes yet. Use a [`Session`] for that guarantee.
 ///
+/// In `mv` keyspaces, a client is one *writer* with all handles that derive from it: its login, and the server that it
+/// first reached. A failover does not change that. See [`Client::put`].
+///
 /// | To | See |
 /// |---|---|
 /// | start | [connections and sessions](#connections-and-sessions) |

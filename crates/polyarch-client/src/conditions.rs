@@ -82,6 +82,8 @@ impl Client {
 
     /// Makes a key expire after `ttl`. [`Written::dot`] is `None` if the key is absent.
     ///
+    /// In an `lww` or `mv` keyspace, the deadline is for the values that the node has. A later put keeps its own lifetime.
+    ///
     /// # Errors
     /// As for [`Client::put`].
     pub async fn expire(&self, keyspace: &str, key: impl AsRef<[u8]>, ttl: Duration) -> Result<Written, Error> {

@@ -1,7 +1,7 @@
 //! Opens links: over QUIC, or to a node in this process.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use polyarch_model::api::Refusal;
@@ -25,6 +25,8 @@ pub(crate) struct Dialler {
     /// Those with which the client was created. For an embedded node, they are the node's.
     pub(crate) credentials: Credentials,
     pub(crate) turns: Arc<Turns>,
+    /// The server that the client first reached.
+    home: Arc<OnceLock<u32>>,
 }
 
 #[derive(Clone)]
@@ -56,7 +58,14 @@ pub(crate) struct DialFailure {
 
 impl Dialler {
     pub(crate) fn new(target: Target, credentials: Credentials) -> Self {
-        Self { target, placement: None, credentials, turns: Arc::default() }
+        Self { target, placement: None, credentials, turns: Arc::default(), home: Arc::default() }
+    }
+
+    /// The home for a request over `link`. The first request fixes it, so that the client remains one writer of `mv` keys
+    /// at every node. An embedded client needs none, because its node is the default.
+    pub(crate) fn home(&self, link: &Link) -> Option<u32> {
+        let server_id = link.server_id().filter(|_| matches!(self.target, Target::Remote(_)))?;
+        Some(*self.home.get_or_init(|| server_id))
     }
 
     pub(crate) fn in_placement(&self, placement: Option<&PlacementName>) -> Self {

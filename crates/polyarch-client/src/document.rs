@@ -203,7 +203,7 @@ impl Client {
     /// Adds `amount`, which may be negative, to a counter. Each increment counts exactly once, whichever node accepts
     /// it.
     ///
-    /// Deleting a counter resets it. Increments that the deleting node had not yet received are kept.
+    /// A put sets a counter, and a delete resets it. Increments that their node had not yet received are kept.
     ///
     /// # Errors
     /// As [`Client::put`]. The client retries a lost increment safely until the deadline. After

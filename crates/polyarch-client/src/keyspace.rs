@@ -49,7 +49,7 @@ impl Keyspace {
         self.client.get(&self.name, key).await
     }
 
-    /// Writes a value that replaces all siblings on the node. In a `set` keyspace, adds the value as an element.
+    /// Writes a value without a context, like [`Client::put`].
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -70,7 +70,7 @@ impl Keyspace {
         self.client.put_with(&self.name, key, value, supersede).await
     }
 
-    /// Deletes all siblings on the node.
+    /// Deletes a key without a context, like [`Client::delete`].
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -78,7 +78,7 @@ impl Keyspace {
         self.client.delete(&self.name, key).await
     }
 
-    /// Deletes the siblings selected by `supersede`. Concurrent writes are kept.
+    /// Deletes the siblings selected by `supersede`, like [`Client::delete_with`].
     ///
     /// # Errors
     /// As [`Client::put`].

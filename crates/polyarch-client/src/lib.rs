@@ -176,7 +176,7 @@ pub use polyarch_model::api::controls::{
     Controls, EntryKind, Guard, GuardViolation, HistoryEntry, HistorySetting, LargeValue, PathChange,
 };
 pub use polyarch_model::api::disk::{DiskView, ShortHistory};
-pub use polyarch_model::api::documents::OpenConflict;
+pub use polyarch_model::api::documents::{DeleteView, OpenConflict};
 pub use polyarch_model::api::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_model::api::health::{
     ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_model::api::documents::{OpenConflict, RecordRead};
+use polyarch_model::api::documents::{DeleteView, OpenConflict, RecordRead};
 use polyarch_model::api::{RecordView, SiblingView, Supersede};
 
 /// The current values of a key. A record has at least one value.
@@ -10,7 +10,7 @@ use polyarch_model::api::{RecordView, SiblingView, Supersede};
 /// | keyspace kind | values |
 /// |---|---|
 /// | `lww` | the value with the latest timestamp |
-/// | `mv` | all concurrently written values (siblings) |
+/// | `mv` | all concurrently written values (siblings); see also [`Record::deletes`] |
 /// | `doc` | the merged document, as JSON; see also [`Record::conflicts`] |
 /// | `set` | one for each element |
 /// | `counter` | the total, in decimal |
@@ -18,6 +18,7 @@ use polyarch_model::api::{RecordView, SiblingView, Supersede};
 pub struct Record {
     view: RecordView,
     conflicts: Vec<OpenConflict>,
+    deletes: Vec<DeleteView>,
 }
 
 /// A single value was requested from a record that has several. [`Record::values`] returns them all.
@@ -31,8 +32,8 @@ pub struct MultipleValues {
 
 impl Record {
     /// Returns `None` if the view has no value.
-    pub(crate) fn of(RecordRead { view, conflicts, .. }: RecordRead) -> Option<Self> {
-        (!view.siblings.is_empty()).then(|| Self { view, conflicts: conflicts.unwrap_or_default() })
+    pub(crate) fn of(RecordRead { view, conflicts, deletes, .. }: RecordRead) -> Option<Self> {
+        (!view.siblings.is_empty()).then(|| Self { view, conflicts: conflicts.unwrap_or_default(), deletes })
     }
 
     /// All values with their GTIDs and HLC timestamps, in GTID order.
@@ -68,6 +69,14 @@ impl Record {
     /// Empty for the other kinds.
     pub fn conflicts(&self) -> &[OpenConflict] {
         &self.conflicts
+    }
+
+    /// The deletes of an `mv` key that are concurrent with its values, in GTID order: one site has deleted the key while
+    /// another has written it. A write with [`shown`](Self::shown) resolves them.
+    ///
+    /// Empty for the other kinds. [`is_conflict`](Self::is_conflict) compares only the values.
+    pub fn deletes(&self) -> &[DeleteView] {
+        &self.deletes
     }
 
     /// The opaque context of this read, for the next write of the key.

@@ -38,7 +38,18 @@ impl Client {
         Ok((Record::of(read), context))
     }
 
-    /// Writes a value that replaces all siblings on the node. In a `set` keyspace, adds the value as an element.
+    /// Writes a value without a context.
+    ///
+    /// | keyspace kind | effect |
+    /// |---|---|
+    /// | `lww` | Replaces the value. |
+    /// | `mv` | Replaces the values that the same writer has put without a context. All other values stay as siblings. |
+    /// | `doc` | Replaces the document. It is rejected if it would overwrite the changes of a sum, or discard a value of an open conflict. |
+    /// | `set` | Adds the value as an element. |
+    /// | `counter` | Sets the counter. Of concurrent puts the latest wins, and concurrent increments add to it. |
+    ///
+    /// A *writer* is a login and the server that its client first reached. To replace other values, use
+    /// [`put_with`](Self::put_with).
     ///
     /// # Errors
     /// After [`Error::Unreachable`] and [`Error::TimedOut`], nothing was written. The same holds for [`Error::Refused`]
@@ -49,7 +60,9 @@ impl Client {
 
     /// Writes a value that replaces the siblings selected by `supersede`.
     ///
-    /// Pass [`Record::shown`] to replace exactly the values that a read returned, and keep concurrent writes.
+    /// Pass [`Record::shown`] to replace exactly the values that a read returned, and keep concurrent writes. In an
+    /// `lww` keyspace, the later value then wins, and the conflict ledger lists the other. [`Supersede::all`] replaces
+    /// all values that the node has.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -63,7 +76,11 @@ impl Client {
         self.write(keyspace, key.as_ref(), Action::Put(value.into()), supersede).await
     }
 
-    /// Deletes all siblings on the node. If the key does not exist, nothing is written and [`Written::dot`] is `None`.
+    /// Deletes a key without a context. If the key does not exist, [`Written::dot`] is `None`.
+    ///
+    /// In an `lww` keyspace, the delete also wins against an earlier put that the node has not received. In an `mv`
+    /// keyspace, it is rejected if the key has a value that a [`put`](Self::put) would keep; use
+    /// [`delete_with`](Self::delete_with).
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -71,7 +88,8 @@ impl Client {
         self.delete_with(keyspace, key, Supersede::Held).await
     }
 
-    /// Deletes the siblings selected by `supersede`. Concurrent writes are kept.
+    /// Deletes the siblings selected by `supersede`: [`Record::shown`] or [`Supersede::all`]. With the context of a read,
+    /// later and concurrent writes are kept.
     ///
     /// # Errors
     /// As [`Client::put`].

@@ -9,9 +9,10 @@ use crate::error::Error;
 
 /// # Schema: strict keyspaces
 impl Client {
-    /// Makes a keyspace strict, or not. In a strict `mv` keyspace, a put without a context adds a sibling, and a delete
-    /// without one is rejected. [`Supersede::all`](crate::Supersede::all) replaces all values. It needs
-    /// the `admin` role.
+    /// Makes a keyspace strict, or not. It needs the `admin` role.
+    ///
+    /// A strict `mv` keyspace has no writers, for programs that share a login and a node. A put without a context always
+    /// adds a sibling, and a delete without one is rejected. [`Supersede::all`](crate::Supersede::all) replaces all values.
     ///
     /// # Errors
     /// As for [`Client::put`].

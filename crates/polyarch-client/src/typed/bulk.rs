@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use polyarch_model::api::{Refusal, RefusalKind};
+use polyarch_model::api::{Refusal, RefusalKind, Supersede};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -48,7 +48,7 @@ impl<T: DeserializeOwned> Documents<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Documents<T> {
-    /// Replaces any number of documents. It checks all of them, and then writes them in batches that fit the node's
+    /// Puts any number of documents. It checks all of them, and then writes them in batches that fit the node's
     /// limits. Of repeated keys, the last wins.
     ///
     /// # Errors
@@ -59,12 +59,38 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
         K: AsRef<[u8]>,
         V: Borrow<T>,
     {
+        self.put_many_with(documents, Supersede::Held)
+    }
+
+    /// Like [`put_many`](Self::put_many), but overwrites each document as [`replace`](Self::replace) does.
+    ///
+    /// # Errors
+    /// As [`put_many`](Self::put_many).
+    pub fn replace_many<I, K, V>(&self, documents: I) -> impl Future<Output = Result<(), Error>> + use<'_, T, I, K, V>
+    where
+        I: IntoIterator<Item = (K, V)>,
+        K: AsRef<[u8]>,
+        V: Borrow<T>,
+    {
+        self.put_many_with(documents, Supersede::all())
+    }
+
+    fn put_many_with<I, K, V>(
+        &self,
+        documents: I,
+        supersede: Supersede,
+    ) -> impl Future<Output = Result<(), Error>> + use<'_, T, I, K, V>
+    where
+        I: IntoIterator<Item = (K, V)>,
+        K: AsRef<[u8]>,
+        V: Borrow<T>,
+    {
         let put = |(key, document): (K, V)| {
             let key = Bytes::copy_from_slice(key.as_ref());
             self.to_text(&key, document.borrow()).map(|text| (key, text))
         };
         let puts: Result<Vec<Put>, Error> = documents.into_iter().map(put).collect();
-        async move { write_all(&self.keyspace, &last_of_each_key(puts?)).await }
+        async move { write_all(&self.keyspace, &last_of_each_key(puts?), &supersede).await }
     }
 }
 
@@ -75,14 +101,14 @@ fn last_of_each_key(puts: Vec<Put>) -> Vec<Put> {
     last
 }
 
-async fn write_all(keyspace: &Keyspace, puts: &[Put]) -> Result<(), Error> {
+async fn write_all(keyspace: &Keyspace, puts: &[Put], supersede: &Supersede) -> Result<(), Error> {
     let mut written = 0;
     let mut keys_max = BATCH_KEYS_MAX;
     while written < puts.len() {
         let part = first_batch(&puts[written..], keys_max);
         let mut batch = keyspace.client().batch().retried();
         for (key, text) in part {
-            batch = batch.put(keyspace.name(), key, text.clone());
+            batch = batch.put_with(keyspace.name(), key, text.clone(), supersede.clone());
         }
         match batch.commit().await {
             Ok(_) => {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use polyarch_model::api::RefusalKind;
-use polyarch_model::api::commit::Lifetime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until};
@@ -172,23 +171,12 @@ impl<T: Serialize + DeserializeOwned, O: EditOutcome> DocumentEdit<'_, T, O> {
     async fn attempt(&mut self) -> Result<O, Error> {
         let (outcome, batch) = self.change().await?;
         if let Some(mut batch) = batch {
-            if let Some(ttl) = self.lifetime(!batch.is_empty()).await? {
+            if let Some(ttl) = self.ttl {
                 batch = batch.expire(self.documents.name(), &self.key, ttl);
             }
             batch.commit().await?;
         }
         Ok(outcome)
-    }
-
-    /// The put of a register would remove its deadline.
-    async fn lifetime(&mut self, is_written: bool) -> Result<Option<Duration>, Error> {
-        if self.ttl.is_some() || self.register.is_none() || !is_written {
-            return Ok(self.ttl);
-        }
-        match self.documents.client().ttl(self.documents.name(), &self.key).await? {
-            Lifetime::Limited { ttl_ms, .. } => Ok(Some(Duration::from_millis(ttl_ms))),
-            _ => Ok(None),
-        }
     }
 
     async fn change(&mut self) -> Result<(O, Option<Batch>), Error> {

@@ -191,7 +191,10 @@ impl<T: DeserializeOwned> Documents<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Documents<T> {
-    /// Replaces the whole document. Stored fields that `document` does not contain are removed.
+    /// Writes the whole document. Stored fields that `document` does not contain are removed.
+    ///
+    /// The put is rejected if it would overwrite the changes of a sum, or discard a value of an open conflict. To change a
+    /// document that you have read, use [`edit`](Self::edit). To overwrite it anyway, use [`replace`](Self::replace).
     ///
     /// JSON has no NaN or infinity. Such a float is an error in an `f64` field, and is stored as `None` in an
     /// `Option<f64>` field.
@@ -199,8 +202,20 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     /// # Errors
     /// As [`Client::put`]. [`Error::Encode`] if the document cannot be serialized as JSON and read back as a `T`.
     pub async fn put(&self, key: impl AsRef<[u8]>, document: &T) -> Result<Written, Error> {
+        self.put_with(key, document, Supersede::Held).await
+    }
+
+    /// Like [`put`](Self::put), and also overwrites the sums and the open conflicts that the node has, as a stocktake does.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put).
+    pub async fn replace(&self, key: impl AsRef<[u8]>, document: &T) -> Result<Written, Error> {
+        self.put_with(key, document, Supersede::all()).await
+    }
+
+    async fn put_with(&self, key: impl AsRef<[u8]>, document: &T, supersede: Supersede) -> Result<Written, Error> {
         let json = self.to_valid_json(key.as_ref(), document)?;
-        let written = self.keyspace.put(key, json.to_string()).await?;
+        let written = self.keyspace.put_with(key, json.to_string(), supersede).await?;
         variants::warn_of_mixing(self.client(), self.name(), Model::of::<T>(), &json).await;
         Ok(written)
     }

@@ -3,9 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-use polyarch_crdt::document::Declarations;
+use bytes::Bytes;
+use polyarch_crdt::FieldPath;
+use polyarch_crdt::document::{Declarations, FieldEdit};
 use polyarch_crdt::merge::Candidate;
 use polyarch_model::api::commit::Check;
+use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::state::StateRequest;
 use polyarch_model::api::{Supersede, Written};
 use serde::Serialize;
@@ -69,13 +72,15 @@ impl<T> Registers<T> {
     }
 
     /// Reads and merges the siblings, passes the value to `change`, and replaces them with the result. Stored fields
-    /// that `T` does not have are kept. If the node accepts another write of the key meanwhile, `change` runs again.
+    /// that `T` does not have are kept. If the node accepts another write of the key meanwhile, or the key expires,
+    /// `change` runs again.
     ///
     /// If several siblings have such a field, the merge of `merge_with` keeps the value of the latest. The key keeps
-    /// its remaining lifetime.
+    /// its deadline. The edit also resolves concurrent [deletes](Siblings::deletes), in favour of the value.
     ///
     /// # Errors
-    /// As [`get`](Self::get) and [`Documents::edit`].
+    /// As [`get`](Self::get) and [`Documents::edit`]. [`Refusal::Context`](crate::Refusal::Context) in an `lww` keyspace,
+    /// where `change` would never see a concurrent value, unless the keyspace is certified or the key has an owner.
     pub fn edit<'a, O: EditOutcome>(
         &self,
         key: impl AsRef<[u8]>,
@@ -84,12 +89,22 @@ impl<T> Registers<T> {
         self.documents.edit(key, change).of_register(self.clone())
     }
 
-    /// Deletes the siblings that the node has.
+    /// Deletes a key without a context, like [`Client::delete`]. In an `mv` keyspace, a value that another writer has put, or
+    /// that an edit has written, needs [`delete_with`](Self::delete_with).
     ///
     /// # Errors
     /// As [`Client::put`].
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Written, Error> {
         self.documents.delete(key).await
+    }
+
+    /// Deletes the siblings that `supersede` selects: those of a read with `read.record().shown()`, or
+    /// [`Supersede::all`].
+    ///
+    /// # Errors
+    /// As [`Client::put`].
+    pub async fn delete_with(&self, key: impl AsRef<[u8]>, supersede: Supersede) -> Result<Written, Error> {
+        self.documents.keyspace.delete_with(key, supersede).await
     }
 }
 
@@ -160,7 +175,8 @@ impl<T: DeserializeOwned> Registers<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Registers<T> {
-    /// Replaces the siblings that the node has.
+    /// Writes a value without a context. In an `mv` keyspace, it replaces only the same writer's earlier puts; see
+    /// [`Client::put`].
     ///
     /// # Errors
     /// As [`Documents::put`].
@@ -169,14 +185,25 @@ impl<T: Serialize + DeserializeOwned> Registers<T> {
         self.documents.keyspace.put(key, text).await
     }
 
-    /// Replaces the siblings of a read, as when a person has decided. A value that was written since then is kept.
+    /// Replaces all siblings that the node has, whoever has written them.
     ///
     /// # Errors
     /// As [`Documents::put`].
+    pub async fn replace(&self, key: impl AsRef<[u8]>, value: &T) -> Result<Written, Error> {
+        let text = self.documents.to_text(key.as_ref(), value)?;
+        self.documents.keyspace.put_with(key, text, Supersede::all()).await
+    }
+
+    /// Replaces the siblings and the deletes of a read, as when a person has decided. A value that was written since then
+    /// is kept, and so is the deadline.
+    ///
+    /// # Errors
+    /// As [`Documents::put`]. [`Refusal::Outdated`](crate::Refusal::Outdated) if the key was deleted or has expired since
+    /// the read.
     pub async fn resolve(&self, read: &Siblings<T>, value: &T) -> Result<Written, Error> {
         let json =
             self.rebased(&read.key, &Self::with_unknown_members(read.latest_json(), read.candidates()), value)?;
-        self.documents.keyspace.put_with(&read.key, json.to_string(), read.record.shown()).await
+        self.documents.client().batch().edit(self.rewrite(&read.key, &json, read.record.shown())).commit().await
     }
 
     /// Runs the closure of an edit on one read. Returns its outcome, and the write if it has succeeded.
@@ -191,7 +218,7 @@ impl<T: Serialize + DeserializeOwned> Registers<T> {
         let check =
             read.as_ref().and_then(|read| read.record.context().cloned()).map_or(Check::Absent, Check::Unchanged);
         let shown = read.as_ref().map_or(Supersede::Nothing, |read| read.record.shown());
-        let has_one_value = read.as_ref().is_some_and(|read| !read.is_conflict());
+        let is_resolved = read.as_ref().is_some_and(|read| !read.is_conflict() && read.deletes().is_empty());
         let (mut value, stored) = match read {
             Some(read) => {
                 let all = read.candidates();
@@ -206,10 +233,18 @@ impl<T: Serialize + DeserializeOwned> Registers<T> {
             return Ok((outcome, None));
         }
         let mut batch = self.documents.client().batch().check(name, key, check).local().retried();
-        if !has_one_value || to_json(name, key, &value)? != before {
-            batch = batch.put_with(name, key, self.rebased(key, &stored, &value)?.to_string(), shown);
+        batch.options.is_update = true;
+        if !is_resolved || to_json(name, key, &value)? != before {
+            batch = batch.edit(self.rewrite(key, &self.rebased(key, &stored, &value)?, shown));
         }
         Ok((outcome, Some(batch)))
+    }
+
+    /// The write of a value that keeps the deadline, which a put would remove.
+    fn rewrite(&self, key: &[u8], json: &Value, supersede: Supersede) -> Edit {
+        let value = FieldEdit { path: FieldPath::opaque(), put: Some(json.to_string().into()) };
+        let action = Action::SetFields(vec![value]);
+        Edit { keyspace: self.name().to_owned(), key: Bytes::copy_from_slice(key), action, supersede }
     }
 
     fn with_unknown_members(base: Value, mut siblings: Vec<Candidate>) -> Value {

@@ -54,7 +54,7 @@ pub(crate) struct Save {
 }
 
 impl Batch {
-    /// Replaces a whole document, like [`Documents::put`].
+    /// Writes a whole document, like [`Documents::put`].
     ///
     /// # Errors
     /// [`Error::Encode`], as for that method. [`Error::InvalidCall`] if the handle is of another placement.
@@ -64,11 +64,34 @@ impl Batch {
         key: impl AsRef<[u8]>,
         document: &T,
     ) -> Result<Self, Error> {
+        self.put_document_with(documents, key.as_ref(), document, Supersede::Held)
+    }
+
+    /// Overwrites a whole document, like [`Documents::replace`].
+    ///
+    /// # Errors
+    /// As [`put_document`](Self::put_document).
+    pub fn replace_document<T: Serialize + DeserializeOwned>(
+        self,
+        documents: &Documents<T>,
+        key: impl AsRef<[u8]>,
+        document: &T,
+    ) -> Result<Self, Error> {
+        self.put_document_with(documents, key.as_ref(), document, Supersede::all())
+    }
+
+    fn put_document_with<T: Serialize + DeserializeOwned>(
+        self,
+        documents: &Documents<T>,
+        key: &[u8],
+        document: &T,
+        supersede: Supersede,
+    ) -> Result<Self, Error> {
         if documents.client().placement_name() != self.client.placement_name() {
             return Err(Error::invalid_call("the handle and the batch are of different placements"));
         }
-        let text = documents.to_text(key.as_ref(), document)?;
-        Ok(self.put(documents.name(), key, text))
+        let text = documents.to_text(key, document)?;
+        Ok(self.put_with(documents.name(), key, text, supersede))
     }
 
     /// Writes the changes of a document since its read, like [`Documents::save`]. They merge with later writes, so use

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::Candidate;
 use polyarch_model::api::SiblingView;
+use polyarch_model::api::documents::DeleteView;
 use serde::de::DeserializeOwned;
 
 use super::decode_error;
@@ -60,6 +61,11 @@ impl<T> Siblings<T> {
     /// Whether there are several values.
     pub fn is_conflict(&self) -> bool {
         self.values.len() > 1
+    }
+
+    /// The deletes that are concurrent with the values; see [`Record::deletes`].
+    pub fn deletes(&self) -> &[DeleteView] {
+        self.record.deletes()
     }
 
     /// The record of the same read, with GTIDs and timestamps.

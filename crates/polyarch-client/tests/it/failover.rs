@@ -45,6 +45,28 @@ async fn a_silent_node_is_skipped_for_one_that_responds_and_is_not_used_again() 
 }
 
 #[tokio::test]
+async fn all_handles_of_a_client_write_with_the_first_node_as_their_home() {
+    let cluster = Cluster::of(2);
+    let client = cluster.client();
+    let first = put(&client, "a");
+    let mut stream = cluster.nodes[0].accept().await;
+    let request = stream.next().await;
+    assert_eq!(request.home, Some(1));
+    stream.answer(&request, Err(Refusal::Stopping)).await;
+    let mut stream = cluster.nodes[1].accept().await;
+    let request = stream.next().await;
+    assert_eq!(request.home, Some(1));
+    stream.answer(&request, written(dot(2, 1))).await;
+    in_time(first).await.unwrap().unwrap();
+
+    let second = cluster.nodes[1].address();
+    for (handle, home) in [(client.only(&second), 1), (cluster.client().only(&second), 2)] {
+        let _put = put(&handle, "b");
+        assert_eq!(cluster.nodes[1].accept().await.next().await.home, Some(home));
+    }
+}
+
+#[tokio::test]
 async fn no_node_at_all_is_unreachable_at_the_deadline_and_each_is_named() {
     let cluster = Cluster::of(0);
     let (_socket, silent) = silent_node().await;
