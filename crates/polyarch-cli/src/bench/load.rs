@@ -70,7 +70,7 @@ async fn put_next(client: Client, fill: Fill, next: Arc<AtomicU64>, mut draw: Ge
         }
         let mut batch = client.batch();
         for index in first..fill.records.keys.min(first + BATCH_KEYS) {
-            batch = batch.put(fill.keyspace, draw.key_at(index), draw.value());
+            batch = batch.put_with(fill.keyspace, draw.key_at(index), draw.value(), Supersede::all());
         }
         batch.commit().await?;
     }

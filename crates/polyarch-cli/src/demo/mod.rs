@@ -184,7 +184,7 @@ impl<'a> Stage<'a> {
         self.show(PLAYED).await?;
         self.output.line(format_args!("  {CSS}: changed on both sides, so reads return both values."))?;
         self.output.line(format_args!(
-            "  {PNG}: deleted on one side and changed on the other; the concurrent change survives the delete."
+            "  {PNG}: deleted on one side and changed on the other; the change survives, and reads report the delete."
         ))?;
         self.output
             .line(format_args!("  {WOFF}: deleted on one side and untouched on the other: deleted on all nodes."))?;
@@ -240,7 +240,7 @@ export POLYARCH_PROFILE={profile}
 {program} status --all
 {program} get types {JSON} --json
 {program} link cut 3 --node {node_1}
-{program} put types {PNG} 'written at node 3' --node {node_3}
+{program} put types {PNG} 'written at node 3' --replace --node {node_3}
 {program} link heal 3 --node {node_1}
 
 To stop it:

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use polyarch_client::{
     Explanation, KeyspaceView, Lifetime, Record, RecordKey, Remnant, SealedContext, SiblingView, Written,
 };
-use polyarch_http::json::{ConflictsObject, ExplainedFieldObject, RemnantObject, SiblingObject};
+use polyarch_http::json::{ConflictsObject, DeleteObject, ExplainedFieldObject, RemnantObject, SiblingObject};
 pub(super) use polyarch_http::json::{KeyText as Key, ValueText as Value};
 use polyarch_redis::Place;
 use serde::Serialize;
@@ -71,13 +71,15 @@ impl LifetimeObject {
     }
 }
 
-/// `get` and each line of `scan`: `{"key", "siblings": [..], "context", "token"}`, and the open `"conflicts"` of a
-/// document if it has any. A line of `export` has neither of the last two.
+/// `get` and each line of `scan`: `{"key", "siblings": [..], "context", "token"}`, and any `"deletes"` of an `mv` key
+/// or open `"conflicts"` of a document. A line of `export` has only the first three.
 #[derive(Debug, Serialize)]
 pub(crate) struct RecordObject {
     #[serde(flatten)]
     key: Key,
     siblings: Vec<TimedSiblingObject>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    deletes: Vec<DeleteObject>,
     context: Option<String>,
     #[serde(skip_serializing_if = "ConflictsObject::is_empty")]
     conflicts: ConflictsObject,
@@ -100,7 +102,8 @@ impl RecordObject {
     /// A record as it was read.
     pub(crate) fn read(key: &[u8], record: &Record, token: &[u8]) -> Self {
         let conflicts = ConflictsObject::of(record.conflicts());
-        Self { conflicts, token: Some(BASE64.encode(token)), ..Self::exported(key, record) }
+        let deletes = record.deletes().iter().map(DeleteObject::from).collect();
+        Self { deletes, conflicts, token: Some(BASE64.encode(token)), ..Self::exported(key, record) }
     }
 
     /// The read of a key that does not exist.
@@ -140,6 +143,7 @@ impl RecordObject {
         Self {
             key: Key::of(key),
             siblings,
+            deletes: Vec::new(),
             context: None,
             conflicts: ConflictsObject::default(),
             remnants: Vec::new(),

@@ -37,8 +37,6 @@ pub struct Target {
     pub database: Option<DatabaseId>,
     /// Whether to overwrite keys that have another value.
     pub replaces: bool,
-    /// What such an overwrite supersedes.
-    pub replaced: Supersede,
     /// Whether to add missing fields and members to existing keys. It excludes `replaces`.
     pub merges: bool,
     /// Whether to count the outcomes without writing.
@@ -98,7 +96,6 @@ impl Target {
             declarations: Declarations::NONE,
             database: None,
             replaces: false,
-            replaced: Supersede::Held,
             merges: false,
             is_dry_run: false,
             repeated: None,
@@ -174,7 +171,7 @@ impl Target {
             return Ok((Outcome::Rejected, false));
         }
         if self.replaces && !self.is_dry_run {
-            return Ok((self.put(record, record.values.iter(), self.replaced.clone()).await?, false));
+            return Ok((self.put(record, record.values.iter(), Supersede::all()).await?, false));
         }
         let current = self.client.get(&self.keyspace, &record.key).await?;
         let siblings = current.as_ref().map(Record::siblings).unwrap_or_default();
@@ -187,7 +184,7 @@ impl Target {
         }
         let mut is_context_invalid = false;
         if let Some(context) = &record.context {
-            match self.merge(record, context, siblings).await {
+            match self.merge(record, context, current.as_ref()).await {
                 Err(Error::Refused(Refusal::Context(_))) => is_context_invalid = true,
                 // In a certified keyspace a context is a condition.
                 Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. })) => {}
@@ -196,7 +193,7 @@ impl Target {
         }
         let has_bytes = |value: &InputValue| siblings.iter().any(|sibling| self.is_equal(value, sibling));
         let outcome = match siblings {
-            // A value that is written after the read remains as a sibling, where the kind has siblings.
+            // A value that is written after the read is concurrent with the record's.
             [] => match self.put(record, record.values.iter(), Supersede::Nothing).await {
                 Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. })) => Outcome::Skipped,
                 outcome => outcome?,
@@ -261,8 +258,9 @@ impl Target {
         &self,
         record: &InputRecord,
         context: &SealedContext,
-        siblings: &[SiblingView],
+        current: Option<&Record>,
     ) -> Result<Outcome, Error> {
+        let siblings = current.map(Record::siblings).unwrap_or_default();
         let missing: Vec<&InputValue> =
             record.values.iter().filter(|value| !self.is_present(value, siblings)).collect();
         let is_newer = |sibling: &SiblingView| missing.iter().all(|value| Some(sibling.hlc) > value.hlc);
@@ -271,17 +269,29 @@ impl Target {
             KeyspaceKind::Doc if siblings.is_empty() => self.recreate(record, context).await,
             // An export does not record which fields are older than the current ones.
             KeyspaceKind::Doc => Ok(Outcome::Newer),
-            // Every write to an `lww` key replaces the current value, whatever its context.
+            // The import's write would have the latest timestamp, and win.
             KeyspaceKind::Lww if siblings.iter().any(is_newer) => Ok(Outcome::Newer),
-            KeyspaceKind::Lww if !siblings.is_empty() => self
-                .put(record, missing.into_iter(), Supersede::Shown(context.clone()))
-                .await
-                .map(|_| Outcome::Replaced),
+            // The export's context does not name the older value, so each key would get a conflict.
+            KeyspaceKind::Lww if let Some(current) = current => {
+                self.check_context(record, context).await?;
+                self.put(record, missing.into_iter(), current.shown()).await.map(|_| Outcome::Replaced)
+            }
             _ if missing.len() == record.values.len() => {
                 self.put(record, missing.into_iter(), Supersede::Shown(context.clone())).await
             }
             // The context would also replace the values that are present.
             _ => self.put(record, missing.into_iter(), Supersede::Nothing).await,
+        }
+    }
+
+    /// Fails if a context is from another keyspace or cluster. Only a node can open it.
+    async fn check_context(&self, record: &InputRecord, context: &SealedContext) -> Result<(), Error> {
+        if self.is_dry_run {
+            return Ok(());
+        }
+        match self.client.batch().if_unchanged(&self.keyspace, &record.key, context.clone()).local().commit().await {
+            Ok(_) | Err(Error::Refused(Refusal::Changed { .. })) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 

@@ -137,6 +137,8 @@ pub(crate) struct BatchLine<'a> {
     field: Option<String>,
     context: Option<String>,
     #[serde(default)]
+    replace: bool,
+    #[serde(default)]
     nothing_seen: bool,
     #[serde(default)]
     if_absent: bool,
@@ -190,7 +192,11 @@ impl BatchLine<'_> {
         self.check_fields()?;
         let (checks, deadline) = (self.checks()?, self.deadline()?);
         let key = key_of(self.key, self.key_base64)?;
-        let supersede = supersede(self.context.as_deref(), self.nothing_seen)?;
+        let supersede = match (supersede(self.context.as_deref(), self.nothing_seen)?, self.replace) {
+            (supersede, false) => supersede,
+            (Supersede::Held, true) => Supersede::all(),
+            (_, true) => return Err("the record has both `replace` and a context or `nothing_seen`".to_owned()),
+        };
         let operand = self.patch.or(self.elements).or(self.amount).or(self.value);
         let is_default = operand.is_none() && self.value_base64.is_none() && nulls.iter().all(Option::is_none);
         let content = |field| content_of(field, operand, self.value_base64);
@@ -257,6 +263,7 @@ impl BatchLine<'_> {
         ];
         let options = [
             ("context", self.context.is_some(), matches!(self.op, Put | Delete | Patch)),
+            ("replace", self.replace, matches!(self.op, Put | Delete | Patch)),
             ("field", self.field.is_some(), self.op == Increment),
             ("nothing_seen", self.nothing_seen, self.op == Put),
             ("ttl", self.ttl.is_some(), matches!(self.op, Put | Patch | Expire)),
@@ -320,6 +327,9 @@ pub(crate) struct ImportLine<'a> {
     // `get --json` and `scan --json` print it.
     #[serde(rename = "token")]
     _token: Option<IgnoredAny>,
+    // They print it for an `mv` key. A delete is no value.
+    #[serde(rename = "deletes")]
+    _deletes: Option<IgnoredAny>,
     // They print it for a document, whose only sibling has the latest values.
     conflicts: Option<IgnoredAny>,
     // They are no part of the document.
@@ -385,7 +395,7 @@ impl ImportLine<'_> {
     pub(crate) const MAIN_FIELDS: [&'static str; 9] =
         ["key", "Key", "KEY", "key_base64", "value", "Value", "VALUE", "value_base64", "siblings"];
     /// The other fields that a record can have.
-    pub(crate) const OTHER_FIELDS: [&'static str; 4] = ["context", "token", "conflicts", "remnants"];
+    pub(crate) const OTHER_FIELDS: [&'static str; 5] = ["context", "token", "deletes", "conflicts", "remnants"];
 
     pub(crate) fn into_entry(self) -> Result<Entry, String> {
         let key = key_of(self.key, self.key_base64)?;
@@ -517,7 +527,7 @@ pub(crate) fn checked_key(content: Content) -> Result<Bytes, String> {
 /// The length of an empty context: its version, the id of its key, and a MAC.
 const CONTEXT_BYTES_MIN: usize = 21;
 
-/// The values that a write replaces: those of a context, none, or by default all that the node has.
+/// The values that a write replaces: those of a context, none, or by default those of a plain write.
 fn supersede(context: Option<&str>, nothing_seen: bool) -> Result<Supersede, String> {
     match (context, nothing_seen) {
         (None, false) => Ok(Supersede::Held),
@@ -604,6 +614,18 @@ mod tests {
             let error = BatchChange::parse(line.as_bytes()).unwrap_err();
             assert!(error.contains(expected), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn a_batch_line_can_replace_all_values() {
+        let parse = |more: &str| {
+            BatchChange::parse(format!(r#"{{"keyspace":"s","key":"k","replace":true,{more}}}"#).as_bytes())
+        };
+        for more in [r#""op":"put","value":"v""#, r#""op":"delete""#] {
+            assert_eq!(parse(more).unwrap().supersede, Supersede::all());
+        }
+        assert!(parse(r#""op":"put","value":"v","nothing_seen":true"#).unwrap_err().contains("both"));
+        assert!(parse(r#""op":"increment""#).unwrap_err().contains("unknown field `replace`"));
     }
 
     #[test]

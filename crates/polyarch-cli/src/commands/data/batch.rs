@@ -36,7 +36,8 @@ does not hold, nothing is written. Conditions on keys without an owner need --lo
 All owned keys of a batch must have the same owner; see `polyarch ranges list`. A batch in certified keyspaces is a \
 transaction, and cannot include other keyspaces.
 
-Put, delete and patch accept a \"context\", and put accepts \"nothing_seen\": true. For bytes that are not UTF-8, use \
+Put, delete and patch accept a \"context\" or \"replace\": true, and put accepts \"nothing_seen\": true. They mean the \
+same as the options of `polyarch put` and `polyarch delete`. For bytes that are not UTF-8, use \
 \"key_base64\" and \"value_base64\". A batch can change each key, document field and set element once. By default a \
 node accepts 4,096 changes and 4 MiB in one batch.
 

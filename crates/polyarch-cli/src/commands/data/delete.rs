@@ -25,10 +25,16 @@ const KEY_ARGUMENTS: [&str; 8] =
 /// Delete a key, all keys with a prefix, or the documents that match conditions
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Deletes all values of the key on the node. With --context, deletes only the values that an earlier read returned; \
-concurrent writes remain. A strict mv keyspace needs --context, --replace or a condition. If there is nothing to delete, the exit status is 1.
+--context deletes only the values that an earlier read returned; later and concurrent writes remain. --replace deletes \
+all values that the node has. If there is nothing to delete, the exit status is 1.
 
---prefix deletes all values of its keys, page by page, also in a strict keyspace. It is not atomic, is safe to repeat, and succeeds also if no key matches.
+Without either option, the command deletes the key too, with one exception. In an mv keyspace, it fails if the key has a \
+value that `polyarch put` would keep, unless you give a condition.
+
+In an lww keyspace, a delete without --context also wins against an earlier put that the node has not received. In an \
+mv keyspace, that value remains, and `polyarch get` reports the delete.
+
+--prefix deletes all values of its keys, page by page. It is not atomic, is safe to repeat, and succeeds also if no key matches.
 
 --where takes the conditions of `polyarch find`. It prints a count and asks, and deletes a document only if it still \
 matches and has no open conflict. It prints the `polyarch undo --run` that reverts it, \
@@ -95,7 +101,6 @@ impl Delete {
         connection.run(async |connection| {
             let batch = self.write.session(&connection.client)?.batch().delete_with(&self.keyspace, key, supersede);
             let written = self.write.commit_and_print(conditions.add_to(batch, &self.keyspace, key)).await?;
-            self.seen.note_if_ineffective(&connection.client, &self.keyspace).await;
             written.dot.map(|_| ()).ok_or_else(|| self.seen.nothing_to_delete(&self.keyspace, key))
         })
     }

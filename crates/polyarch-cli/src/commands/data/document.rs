@@ -104,8 +104,8 @@ pub(crate) struct Elements {
 Each increment counts once, on any node. `polyarch get` prints the total, and `polyarch delete` resets it. The command retries \
 safely if a response is lost. To repeat the command itself safely, pass the same --idempotency-key each time.
 
-Increments that are concurrent with a reset survive it. `polyarch put` on a counter is a reset and an increment, so \
-two concurrent puts add up.
+Increments that are concurrent with a reset survive it. `polyarch put` sets a counter. Of concurrent puts the latest \
+wins, and concurrent increments add to it.
 
 With --field, the amount can have decimals, and is added exactly. The field must be declared as @sum (`polyarch merge \
 --help`), and counts as 0 if it is absent. `polyarch patch` sets it. An element of a list is named by its id.

@@ -20,6 +20,9 @@ For lww, mv and doc keyspaces. The new deadline replaces the current one. If the
 
 In an mv keyspace, each sibling has its own deadline, and the command changes all of them.
 
+In an lww or mv keyspace, the deadline is for the values that the node has. A later put at another node keeps its own \
+lifetime. If the command runs before the old deadline, it counts however long its node is cut off.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -38,6 +41,8 @@ pub(crate) struct Expire {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 In an mv keyspace, the command removes the deadlines of all siblings. If the key does not exist, the exit status is 1.
+
+In an lww or mv keyspace, a later put at another node keeps its own lifetime, as with `polyarch expire`.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if the key had no deadline.
 

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use polyarch_client::{Client, Guard, Refusal};
+use polyarch_client::{Client, Guard, Refusal, Supersede};
 use serde_json::json;
 
 use super::declarations::declarations_of;
@@ -128,7 +128,7 @@ impl Trial {
         let key = self.place.key();
         let mut batch = session.batch();
         if let Some(document) = &self.put {
-            batch = batch.put(keyspace, key, decoded(value_of(document)?)?);
+            batch = batch.put_with(keyspace, key, decoded(value_of(document)?)?, Supersede::all());
         } else if session.get(keyspace, key).await?.is_none() {
             note("the node has no such document, so no `when` holds for it");
         }

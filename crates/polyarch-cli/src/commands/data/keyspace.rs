@@ -35,7 +35,7 @@ server that has used all its ids rejects requests for more.
 With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if --if-not-exists found the keyspace.
 
 Examples:
-  polyarch keyspace create carts --kind mv --strict
+  polyarch keyspace create carts --kind mv
   polyarch keyspace create accounts --kind lww --certified
   polyarch keyspace create redis-3 --kind redis --certified
   polyarch keyspace create tickets --kind lww --id-increment 3
@@ -51,7 +51,7 @@ Examples:
         /// majority of the voters (`polyarch certify`)
         #[arg(long)]
         certified: bool,
-        /// In an mv keyspace, let no write replace a value that its writer has not read; see `polyarch keyspace strict`
+        /// In an mv keyspace, let a put without a context replace nothing, not even its writer's puts; see `polyarch keyspace strict`
         #[arg(long)]
         strict: bool,
         /// A field that all documents must have, as in `keyspace require`. Needs the kind doc. Can be repeated
@@ -144,7 +144,7 @@ Example:
     /// Change a quiesced keyspace from lww to mv, or from mv to lww
     #[command(after_help = "\
 The command repeats the proof of the quiesce, and waits until every member has the change. The stored values do not \
-change. For any other change of kind, create a keyspace and copy the data.
+change, and a key that is absent stays absent. For any other change of kind, create a keyspace and copy the data.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 With --dry-run and --json: {\"dry_run\", \"from\", \"to\"} and the keys of `keyspace stats`
@@ -251,9 +251,9 @@ impl SequenceArguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
-    /// Last writer wins: a read returns the latest value
+    /// Last writer wins: the latest put or delete decides what a read returns
     Lww,
-    /// Multi-value: a read returns all concurrent values
+    /// Multi-value: a put keeps the values of other writers, and a read returns them all
     Mv,
     /// JSON documents, merged field by field
     Doc,

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use polyarch_client::{Client, KeyspaceKind, Record, Supersede};
+use polyarch_client::{Record, Supersede};
 use polyarch_model::limits::wire;
 
 use super::context::parse_context;
@@ -26,13 +26,14 @@ use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
 Prints the exact bytes of the value. On a terminal, control characters are escaped and a newline is added. Conflicting \
 values and the elements of a set are each followed by a newline. A document has the latest value of each conflicting \
 field, and a note names those fields. Another note names each remnant: an object that is omitted because it is missing a \
-required field.
+required field. A note also reports that an mv key was deleted concurrently with the write of its value.
 
 If conflicting values are binary or have several lines, a pipe or a file could not separate them. It then receives \
 nothing, and the exit status is 3; use --json.
 
 With --json: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
 Keys and values that are not UTF-8 appear as \"key_base64\" and \"value_base64\".
+An mv key with concurrent deletes also has \"deletes\": [{\"gtid\", \"hlc\", \"server_id\"}].
 A document with open conflicts also has \"conflicts\": {FIELD: [{\"value\", \"server_id\", \"gtid\", \"hlc\"}]}.
 One with remnants has \"remnants\": [{\"path\", \"missing\", \"value\", \"fields\"}], even if the key does not exist.
 
@@ -53,17 +54,20 @@ pub(crate) struct Get {
 /// Write the value of a key
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The effect depends on the kind of the keyspace:
+Without --context or --replace, the effect depends on the kind of the keyspace:
   lww      replaces the value
-  mv, doc  replaces the value and all of its siblings on the node; in a strict mv keyspace, adds a sibling
+  mv       replaces the plain puts of the same writer; all other values remain as siblings
+  doc      replaces the document, but fails if that would overwrite the changes of a sum or an open conflict
   set      adds the value as an element; the other elements remain
-  counter  sets the counter to the value
+  counter  sets the counter; of concurrent puts, the latest wins
 
-In an mv or doc keyspace, --context replaces only the values that an earlier read returned. Concurrent writes remain as \
-siblings. A field of a document that equals that read is not written, so its conflict stays open. A changed sum (`polyarch \
-merge --help`) is added to with --context, and overwritten without it.
+A plain put is one without a context. A writer is a login and the first node that the command reaches.
 
-In a strict mv keyspace, the context `*` means the same as --replace.
+--context replaces only the values that an earlier read returned, and any other value is concurrent. An mv keyspace keeps \
+both. In an lww keyspace the later one wins, and `polyarch conflicts list` has the other. A field of a document that \
+equals the read is not written, so its conflict stays open. A changed sum (`polyarch merge --help`) is added to.
+
+--replace, or the context `*`, replaces all values that the node has. It also overwrites sums and open conflicts.
 
 Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3. \
 A condition holds across the cluster if the keyspace is certified or the key has an owner (`polyarch ranges`, `polyarch \
@@ -88,7 +92,7 @@ pub(crate) struct Put {
     value: OsString,
     #[command(flatten)]
     seen: Seen,
-    /// Replace nothing: in an mv keyspace, the value becomes a sibling of any existing values
+    /// Replace nothing: the value is concurrent with any existing values
     #[arg(long, conflicts_with_all = ["context", "replace"])]
     nothing_seen: bool,
     #[command(flatten)]
@@ -108,10 +112,10 @@ pub(crate) struct RecordPlace {
 /// The context of an earlier read.
 #[derive(Debug, Args)]
 pub(super) struct Seen {
-    /// In mv and doc, affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
+    /// In lww, mv and doc, affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
     #[arg(long)]
     context: Option<String>,
-    /// Replace all values that the node has, also in a strict keyspace
+    /// Affect all values that the node has, whoever has written them
     #[arg(long, conflicts_with = "context")]
     replace: bool,
 }
@@ -159,13 +163,6 @@ impl Seen {
         Failure::not_found(format_args!("key `{}` has no value that the context names", escaped(key)))
             .hint("nothing was deleted; read the key again")
     }
-
-    /// A context does not protect the later writes of an `lww` key.
-    pub(super) async fn note_if_ineffective(&self, client: &Client, keyspace: &str) {
-        if self.is_of_a_read() && matches!(super::text::kind_of(client, keyspace).await, Ok(KeyspaceKind::Lww)) {
-            note("in an lww keyspace, a write with --context also replaces later values; --if-unchanged fails instead");
-        }
-    }
 }
 
 impl Get {
@@ -187,6 +184,7 @@ impl Get {
             } else {
                 record.iter().try_for_each(|record| print_values(record, &mut output))?;
                 output.flush()?;
+                record.iter().for_each(note_deletes);
                 record.iter().for_each(open_conflicts::note_read);
                 open_conflicts::note_remnants(read.remnants());
             }
@@ -222,6 +220,14 @@ fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
+fn note_deletes(record: &Record) {
+    if !record.deletes().is_empty() {
+        note(
+            "the key was also deleted concurrently; --json shows the origin and the context that resolves the conflict",
+        );
+    }
+}
+
 /// Whether a value is one line of text. It can end with a newline, as the output of `echo` does.
 fn is_line(value: &[u8]) -> bool {
     let line = value.strip_suffix(b"\n").unwrap_or(value);
@@ -239,7 +245,6 @@ impl Put {
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
             let batch = session.batch().put_with(keyspace, key, value, supersede);
             self.store.commit(batch, conditions, keyspace, key).await?;
-            self.seen.note_if_ineffective(&session, keyspace).await;
             if self.seen.context.is_some() {
                 open_conflicts::note_unresolved_among(&session, &[(keyspace.as_str(), key)]).await;
             }

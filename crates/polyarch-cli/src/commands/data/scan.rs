@@ -21,7 +21,7 @@ const PAGE_RECORDS: u32 = 1_000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Prints one line KEY<TAB>VALUE for each value, so a conflict or a set has several lines. Backslashes, control characters \
-and bytes that are not UTF-8 are escaped.
+and bytes that are not UTF-8 are escaped. A note counts the mv keys that were also deleted concurrently.
 
 With --json, prints one object per line in the format of `polyarch get --json`; a set has one object per element. With \
 --keys-only the objects are {\"key\"}, and with --count the result is {\"count\"}.
@@ -90,6 +90,7 @@ impl ScanCommand {
         // unless only keys are printed or counted.
         let (mut keys, mut current_set) = (0, None::<Bytes>);
         let mut conflicting = 0;
+        let mut deleted = 0;
         let mut last_set = None;
         while keys < limit || current_set.is_some() {
             let Some((key, record)) = scan.next().await? else { break };
@@ -102,6 +103,7 @@ impl ScanCommand {
                 (false, false) => {
                     print_record(&key, &record, session, self.json, output)?;
                     conflicting += usize::from(!record.conflicts().is_empty());
+                    deleted += usize::from(!record.deletes().is_empty());
                 }
                 (false, true) if is_new_key => print_key(&key, self.json, output)?,
                 _ => {}
@@ -124,6 +126,7 @@ impl ScanCommand {
         }
         if !self.json {
             note_conflicts(conflicting, output)?;
+            note_deletes(deleted, output)?;
         }
         Ok(keys)
     }
@@ -154,6 +157,16 @@ pub(super) fn print_record(
     }
     let key = escaped(key);
     different_values(record).try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))
+}
+
+/// Reports the number of printed keys that have concurrent deletes, if there are any.
+fn note_deletes(deleted: usize, output: &mut Output) -> Result<(), Failure> {
+    if deleted > 0 {
+        output.flush()?;
+        let keys = plural(deleted, "key");
+        note(&format!("concurrent deletes of {keys}; the values are printed, and --json shows the deletes"));
+    }
+    Ok(())
 }
 
 /// Reports the number of printed documents that have open conflicts, if there are any.

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Error, KeyspaceKind, Refusal, Session, Supersede};
+use polyarch_client::{Error, KeyspaceKind, Refusal, Session};
 use polyarch_crdt::document::unescaped;
 use polyarch_crdt::query::Expression;
 use polyarch_transfer::TransferError;
@@ -394,9 +394,6 @@ impl Import {
                 .hint("select the column or field with the values with --value-field NAME"));
         }
         let mut target = Target::new(session, keyspace, kind);
-        if kind == KeyspaceKind::Mv && self.replace {
-            target.replaced = Supersede::all();
-        }
         if kind == KeyspaceKind::Doc {
             if self.dry_run {
                 note_unchecked_guards(&if_available(session.controls(keyspace).await)?);
