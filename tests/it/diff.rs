@@ -49,7 +49,8 @@ fn keys_altered_on_disk_are_named_by_an_alarm_and_listed_by_diff() {
     }
     let said = diff(&cluster, "3 --json").exits(1).json_lines();
     assert_eq!(said[0]["keyspace"], "notes");
-    assert_eq!((&said[0]["key"], said[0]["here"].as_array().map(Vec::len)), (&Value::from("k7"), Some(1)));
+    // The record has a value and its writer.
+    assert_eq!((&said[0]["key"], said[0]["here"].as_array().map(Vec::len)), (&Value::from("k7"), Some(2)));
     assert_eq!(said[0]["there"], Value::Array(Vec::new()));
     assert_eq!((&said[1]["keys"], &said[1]["buckets_equal"]), (&Value::from(1), &Value::from(4_095)));
     assert_eq!(said.len(), 2);
@@ -67,7 +68,7 @@ fn keys_altered_on_disk_are_named_by_an_alarm_and_listed_by_diff() {
 
     // Rewriting the keys makes the nodes equal again.
     for key in ["k3", "k7"] {
-        cluster.polyarch(["put", "notes", key, "new", "--node", &at_1]).ok();
+        cluster.polyarch(["put", "notes", key, "new", "--replace", "--node", &at_1]).ok();
     }
     eventually("all records to be equal", REPORTED_WITHIN, || {
         (diff(&cluster, "3 --all").code == Some(0)).then_some(())

@@ -44,6 +44,7 @@ mod placements;
 mod popular_rules;
 mod queries;
 mod redis;
+mod registers;
 mod reverse_scans;
 mod rules;
 mod scans;

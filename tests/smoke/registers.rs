@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use polyarch::client::Lifetime;
-use polyarch::{Client, Error, FieldMerger, TestCluster};
+use polyarch::{Client, Error, FieldMerger, Refusal, TestCluster};
 use serde_json::{Value, json};
 
 #[derive(Debug, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
@@ -24,7 +24,7 @@ async fn start(nodes: u32) -> TestCluster {
 async fn the_edits_of_several_clients_of_a_node_all_count_and_keep_the_deadline() {
     let cluster = start(1).await;
     let clients = [cluster.client(1), Client::connect(cluster.profile()).unwrap()];
-    for keyspace in ["lww", "mv", "strict"] {
+    for keyspace in ["mv", "strict"] {
         let add = |client: &Client| client.registers::<u32>(keyspace).edit("n", |n| *n += 1).or_default();
         // A certified keyspace has no deadlines.
         let expires = keyspace != "strict";
@@ -34,6 +34,38 @@ async fn the_edits_of_several_clients_of_a_node_all_count_and_keep_the_deadline(
         assert_eq!(clients[0].registers(keyspace).get("n").await.unwrap(), Some(11));
         assert_eq!(clients[0].ttl(keyspace, "n").await.unwrap() != Lifetime::Unlimited, expires, "{keyspace}");
     }
+    let in_lww = clients[0].registers::<u32>("lww").edit("n", |n| *n += 1).or_default().await;
+    assert!(matches!(in_lww, Err(Error::Refused(Refusal::Context(_)))), "{in_lww:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_resolves_a_concurrent_delete_and_a_resolution_revives_nothing() {
+    let cluster = start(2).await;
+    let [one, two] = [1, 2].map(|site| cluster.client(site).registers::<u32>("mv"));
+    let deadline_ms = async || match cluster.client(1).ttl("mv", "n").await.unwrap() {
+        Lifetime::Limited { deadline_ms, .. } => deadline_ms,
+        other => panic!("{other:?}"),
+    };
+    one.put("n", &1).await.unwrap();
+    cluster.sync().await.unwrap();
+    cluster.cut(2).await.unwrap();
+    one.delete("n").await.unwrap();
+    two.edit("n", |n| *n += 1).ttl(Duration::from_secs(3_600)).await.unwrap();
+    cluster.heal(2).await.unwrap();
+    assert_eq!(one.siblings("n").await.unwrap().unwrap().deletes().len(), 1);
+
+    let before_ms = deadline_ms().await;
+    one.edit("n", |_| {}).await.unwrap();
+    let read = one.siblings("n").await.unwrap().unwrap();
+    assert_eq!(read.values(), [2]);
+    assert!(read.deletes().is_empty());
+    one.resolve(&read, &3).await.unwrap();
+    assert_eq!(deadline_ms().await, before_ms);
+
+    assert!(one.delete("n").await.is_err(), "the value has the data of another writer");
+    let read = one.siblings("n").await.unwrap().unwrap();
+    one.delete_with("n", read.record().shown()).await.unwrap();
+    assert!(matches!(one.resolve(&read, &4).await, Err(Error::Refused(Refusal::Outdated { .. }))));
 }
 
 #[tokio::test(flavor = "multi_thread")]

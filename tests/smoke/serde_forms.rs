@@ -70,7 +70,7 @@ async fn an_edit_changes_exactly_what_the_program_has_changed() {
     let dishes = cluster.client(1).ensure::<Dish>("dishes").await.unwrap();
     let plain = cluster.client(1).documents::<Value>("dishes");
     let edited = async |stored: Value, change: fn(&mut Dish)| {
-        plain.put("a", &stored).await.unwrap();
+        plain.replace("a", &stored).await.unwrap();
         dishes.edit("a", change).await?;
         dishes.get("a").await?;
         plain.get("a").await.map(Option::unwrap)

@@ -3,6 +3,7 @@
 mod cluster;
 mod conflicts;
 mod kinds;
+mod losers;
 mod metrics;
 
 use std::ffi::OsStr;
@@ -102,7 +103,7 @@ fn siblings_are_resolved_with_a_context(cluster: &Cluster) {
     cluster.at(2, "keyspace create latest --kind lww").ok();
     let absent = cluster.at(2, "get latest k --json").json();
     let context = absent["context"].as_str().unwrap();
-    cluster.at(2, &format!("put latest k v --context {context}")).ok().says("--if-unchanged");
+    cluster.at(2, &format!("put latest k v --context {context}")).ok().keeps_silent();
     cluster.at(2, "keyspace drop latest --yes").ok();
     cluster.polyarch(["put", "notes", "cart", "v", "--context", "???"]).exits(2).says("--context");
     for nothing in ["", "null", "None"] {

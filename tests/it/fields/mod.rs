@@ -48,7 +48,8 @@ impl Shop {
 
     /// Puts documents at site 1, and waits until every site has them.
     fn fill(&self, keys: &[&str], document: &Value) {
-        keys.iter().for_each(|key| _ = self.api(1).send("PUT", &path(key), document).ok());
+        let replacing = self.api(1).with("Polyarch-Context", "*");
+        keys.iter().for_each(|key| _ = replacing.send("PUT", &path(key), document).ok());
         self.sites.converge();
     }
 

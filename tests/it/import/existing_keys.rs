@@ -39,6 +39,38 @@ fn a_key_with_another_value_is_left_alone_without_replace() {
 }
 
 #[test]
+fn replace_overwrites_siblings_sums_and_conflicts() {
+    let node = Fixture::start();
+    for command in [
+        "merge add doc /stock=@sum",
+        r#"put doc k {"name":"tea","stock":10}"#,
+        r#"put doc k {"name":"jam"} --nothing-seen"#,
+        "increment doc k -3 --field /stock",
+        "put mv k tea --nothing-seen",
+        "put mv k jam --nothing-seen",
+    ] {
+        node.run(command, "").ok();
+    }
+    for kind in ["doc", "mv", "doc", "mv"] {
+        node.run(&format!("import {kind} - --replace"), r#"{"key":"k","value":{"name":"milk","stock":10}}"#).ok();
+        assert_eq!(node.contents(kind), [r#"k={"name":"milk","stock":10}"#]);
+    }
+}
+
+#[test]
+fn a_newer_export_replaces_an_older_lww_value_without_a_conflict() {
+    let node = Fixture::start();
+    node.run("put lww k first", "").ok();
+    let mut record = node.run("export lww", "").ok().json();
+    node.run("put lww k older", "").ok();
+    record["siblings"][0]["value"] = "newer".into();
+    record["siblings"][0]["hlc"] = "5000000000000.0".into();
+    assert_eq!(node.run("import lww - --json", record.to_string()).ok().json()["replaced"], 1);
+    assert_eq!(node.contents("lww"), ["k=newer"]);
+    assert!(node.run("conflicts list --all --json", "").ok().json_lines().is_empty());
+}
+
+#[test]
 fn a_document_is_unchanged_in_any_spelling() {
     let node = Fixture::start();
     node.run("put doc a -", r#"{"x":1.5,"y":"é"}"#).ok();

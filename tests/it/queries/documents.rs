@@ -51,12 +51,12 @@ impl Documents {
         self.edit(key, json!({"delete": true}));
     }
 
-    /// Puts documents with distinct keys, in batches.
+    /// Overwrites documents with distinct keys, in batches.
     #[track_caller]
     pub(super) fn fill(&self, documents: impl IntoIterator<Item = (String, Value)>) {
         let edit = |(key, document): (String, Value)| {
             let value = document.to_string();
-            json!({"keyspace": self.name, "key": key, "value": value})
+            json!({"keyspace": self.name, "key": key, "value": value, "context": "*"})
         };
         let mut edits = documents.into_iter().map(edit).peekable();
         while edits.peek().is_some() {

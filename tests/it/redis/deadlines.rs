@@ -118,7 +118,8 @@ fn native_keyspaces_count_only_extensions_in_time() {
     cluster.mend(1, 2);
     cluster.wait_until_equal(&[1, 2], WITHIN);
     for id in [1, 2] {
-        assert_eq!(cluster.at(id, "get lww renewed").ok().text(), "two");
+        // One renewal came before the overwrite, and the other after its deadline.
+        cluster.at(id, "get lww renewed").exits(1);
         cluster.at(id, "get mv late").exits(1);
         assert_eq!(cluster.at(id, "get doc cart").ok().json(), serde_json::json!({"new": 1}));
     }

@@ -43,7 +43,7 @@ async fn a_conversion_keeps_the_digest_and_the_ledger_and_survives_being_killed(
             client.put_with("k", number.to_string(), sibling.repeat(2_000), Supersede::Nothing).await.unwrap();
         }
         if number % 2 == 0 {
-            client.put("k", number.to_string(), "resolved").await.unwrap();
+            client.put_with("k", number.to_string(), "resolved", Supersede::all()).await.unwrap();
         }
     }
     fill(&client, "k", 20).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_client::{Client, Dot, KeyspaceKind};
+use polyarch_client::{Client, Dot, KeyspaceKind, Supersede};
 use tokio::task::JoinSet;
 
 use super::EQUAL_WITHIN;
@@ -33,7 +33,9 @@ pub(crate) async fn cluster_of(nodes: u32, settings: &str) -> Cluster {
 /// Puts `PREFIX-0` to `PREFIX-(count-1)`, each with its number as the value.
 pub(crate) async fn put(client: &Client, prefix: &str, count: u64) {
     each(client, count, |client, numbers| {
-        let batch = numbers.fold(client.batch(), |batch, n| batch.put("k", format!("{prefix}-{n:07}"), value(n)));
+        let batch = numbers.fold(client.batch(), |batch, n| {
+            batch.put_with("k", format!("{prefix}-{n:07}"), value(n), Supersede::all())
+        });
         async move { batch.commit().await.map(drop) }
     })
     .await;
@@ -42,7 +44,8 @@ pub(crate) async fn put(client: &Client, prefix: &str, count: u64) {
 /// Deletes what [`put`] put.
 pub(crate) async fn delete(client: &Client, prefix: &str, count: u64) {
     each(client, count, |client, numbers| {
-        let batch = numbers.fold(client.batch(), |batch, n| batch.delete("k", format!("{prefix}-{n:07}")));
+        let batch = numbers
+            .fold(client.batch(), |batch, n| batch.delete_with("k", format!("{prefix}-{n:07}"), Supersede::all()));
         async move { batch.commit().await.map(drop) }
     })
     .await;
