@@ -11,8 +11,7 @@ use polyarch_model::api::conflict::{
     ReviewRequest,
 };
 use polyarch_model::api::edit::Action;
-use polyarch_model::api::{Report, Response, Supersede, Write, Written};
-use polyarch_redis::Component;
+use polyarch_model::api::{Report, Response, Write, Written};
 use serde_json::Value;
 
 use crate::batch::written;
@@ -108,8 +107,9 @@ impl Client {
             .await
     }
 
-    /// Restores a value that lost a conflict. The value is written again and replaces the result of a fresh read. `dot`
-    /// is the GTID of the original write.
+    /// Restores a value that lost a conflict. `dot` is the GTID of the original write. The value is written again, and
+    /// replaces only the values of that conflict. A later value stays as a sibling, so it is in a new conflict.
+    /// Restoring a delete deletes the values of the conflict.
     ///
     /// In a document, only the fields in which that write conflicted are changed. `field`, a JSON Pointer, selects one
     /// of them. The same holds for the elements of a Redis collection. The key must not have another type by now. The
@@ -117,7 +117,9 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get`] and [`Client::review`]. [`Error::ValueNotKnown`] if the write is in no conflict of the key,
-    /// or if no reachable member has its value.
+    /// or if no reachable member has its value. [`Refusal::Document`](crate::Refusal::Document) if the restore cannot
+    /// keep a later write: a restored delete finds only later values, a sum has changes, or a Redis key has later
+    /// increments or elements.
     pub async fn restore(
         &self,
         keyspace: &str,
@@ -125,28 +127,20 @@ impl Client {
         field: Option<&str>,
         dot: Dot,
     ) -> Result<Written, Error> {
-        let (mut values, mut search) = (BTreeMap::new(), ValueSearch::new(self));
-        for mut conflict in written_by(dot, field, self.conflicts_in_pages(keyspace, key.as_ref()).await?) {
+        let conflicts = self.conflicts_in_pages(keyspace, key.as_ref()).await?;
+        let mut search = ValueSearch::new(self);
+        let mut values = BTreeMap::new();
+        for mut conflict in written_by(dot, field, conflicts.clone()) {
             search.complete(&mut conflict).await?;
             let known = conflict.values.into_iter().find_map(|value| value.known);
             values.extend(known.map(|(_, value)| (conflict.field, value)));
         }
-        // The write of an element also conflicts in the type, if the key had several.
-        if values.len() > 1 {
-            values.remove(Component::TYPE_PATH);
-        }
         if values.is_empty() {
             return Err(Error::ValueNotKnown { dot });
         }
-        let edit = |(path, value)| FieldEdit { path, put: Some(value) };
-        let action = match values.remove("") {
-            Some(value) => Action::Put(value),
-            None => Action::SetFields(values.into_iter().map(edit).collect()),
-        };
-        let record = self.get(keyspace, key.as_ref()).await?;
-        let supersede = record.map_or(Supersede::Nothing, |record| record.shown());
-        let (keyspace, key) = (keyspace.to_owned(), Bytes::copy_from_slice(key.as_ref()));
-        self.review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { action, supersede } }).await
+        let action = ReviewAction::restoring(dot, values, &conflicts);
+        self.review(ReviewRequest { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()), action })
+            .await
     }
 
     /// Finds the newest conflicts of the whole ledger. Each response contains the newest of one part.

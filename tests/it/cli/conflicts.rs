@@ -52,7 +52,10 @@ async fn a_value_that_was_replaced_long_before_its_conflict_is_found_in_the_log(
     let lost = here["values"][0]["gtid"].as_str().expect("each has one");
     conflicts(&cluster, 1, &["restore", "carts/ada", "--sibling", lost]).ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
-    assert_eq!(shown_by_both(&cluster, "carts", "ada"), "apples");
+    let shown = shown_by_both(&cluster, "carts", "ada");
+    let mut values: Vec<&str> = shown.lines().collect();
+    values.sort_unstable();
+    assert_eq!(values, ["apples", "figs", "plums"], "the later values stay");
 }
 
 #[test]

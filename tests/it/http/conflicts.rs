@@ -44,7 +44,14 @@ fn a_reviewer_claims_resolves_and_restores() {
         assert_eq!(sites.admin(2).values(path), [values[0]]);
         assert_eq!(sites.admin(2).get(&id).ok()["conflicts"][0]["settled_by"]["reviewer"], "ada");
         ada.post(&format!("{id}/restore"), json!({"gtid": gtids[1]})).ok();
-        assert_eq!(ada.values(path), [values[1]]);
+        // The resolution is a later write, so it stays.
+        let expected = if path.contains("/mv/") { &values[..] } else { &values[1..] };
+        assert_eq!(ada.values(path), expected);
+        let unresolved = ada.get(&id).ok();
+        assert_eq!(column(&unresolved["conflicts"][0]["values"], "gtid").len(), 2);
+        assert!(unresolved["conflicts"][0]["settled_by"].is_null(), "{unresolved}");
+        let decision = json!({"context": unresolved["context"], "value": values[1]});
+        ada.post(&resolve, decision).ok();
     }
     let page = admin.get("/conflicts?limit=1").ok();
     assert_eq!(json!([column(&page["items"], "keyspace"), page["has_more"]]), json!([["doc"], true]));

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use polyarch_client::{
     Action, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, CountersView, Dot,
-    Error, Hlc, MemberStatus, PeerView, Refusal, ReviewAction, SealedContext, StatusView, Supersede, Topology,
+    Error, Hlc, MemberStatus, PeerView, Refusal, ReviewAction, Settler, StatusView, Supersede, Topology,
 };
 use polyarch_model::api::{Read, Report, Request, Response, Write};
 
-use crate::support::{Cluster, Node, Stream, dot, in_time, record, seen, token, written};
+use crate::support::{Cluster, Node, Stream, dot, in_time, seen, token, written};
 
 /// A conflict of two values, `v` and the number of the write, of which the second is omitted.
 fn conflict(first: u64) -> ConflictView {
@@ -28,7 +28,9 @@ fn conflict(first: u64) -> ConflictView {
 
 /// A page with such a conflict.
 fn page(first: u64, next: Option<&'static str>) -> Result<Response, Refusal> {
-    let (conflict, next) = (conflict(first), next.map(Bytes::from));
+    let settled_by = Some(Settler { hlc: Hlc::new(first, 1), dot: dot(3, first), reviewer: None });
+    let conflict = ConflictView { settled_by, ..conflict(first) };
+    let next = next.map(Bytes::from);
     let page = ConflictPage { conflicts: vec![conflict], has_more: next.is_some(), next, token: token(&[]) };
     Ok(Response::Conflicts(Box::new(page)))
 }
@@ -79,19 +81,17 @@ async fn respond_with_members(stream: &mut Stream, others: &[Node]) {
     stream.answer(&request, Ok(Response::Status(Box::new(status)))).await;
 }
 
-/// Serves a read of the key, and expects a put of this value that replaces the read's values.
-async fn expect_restore(stream: &mut Stream, value: &'static str) {
-    let request = stream.next().await;
-    stream.answer(&request, record(&["now"], &[])).await;
+/// Expects a put of this value that replaces the values of the [`conflict`] with this number.
+async fn expect_restore(stream: &mut Stream, value: &'static str, first: u64) {
     let request = stream.next().await;
     let Request::Write(Write::Review(review)) = &request.request else { panic!("{request:?}") };
-    let shown = Supersede::Shown(SealedContext::from_bytes(b"now".to_vec()));
-    assert_eq!(review.action, ReviewAction::Resolve { action: Action::Put(value.into()), supersede: shown });
+    let supersede = Supersede::of_conflict([dot(1, first), dot(2, first)]);
+    assert_eq!(review.action, ReviewAction::Resolve { action: Action::Put(value.into()), supersede });
     stream.answer(&request, written(dot(1, 9))).await;
 }
 
 #[tokio::test]
-async fn a_value_of_any_page_is_rewritten_and_replaces_the_current_values() {
+async fn a_value_of_any_page_is_rewritten_and_replaces_the_values_of_its_conflict() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -111,14 +111,14 @@ async fn a_value_of_any_page_is_rewritten_and_replaces_the_current_values() {
             assert_eq!((query.order, &query.after), (ConflictOrder::Ledger, &after.map(Bytes::from)));
             stream.answer(&request, page).await;
         }
-        expect_restore(&mut stream, "v6").await;
+        expect_restore(&mut stream, "v6", 6).await;
         // Only the values that a page omits are requested.
         for value in [Some("left out"), None] {
             let request = stream.next().await;
             stream.answer(&request, page(5, None)).await;
             respond_with_value(&mut stream, dot(2, 5), value).await;
             match value {
-                Some(value) => expect_restore(&mut stream, value).await,
+                Some(value) => expect_restore(&mut stream, value, 5).await,
                 None => respond_with_members(&mut stream, &[]).await,
             }
         }

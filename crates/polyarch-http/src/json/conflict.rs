@@ -22,11 +22,15 @@ pub struct ConflictObject {
     settled_by: Option<SettlerObject>,
 }
 
-/// A conflicting value. If it is not available, the value is omitted and `hlc` is null.
+/// A conflicting value. If it is not available, the value is omitted and `hlc` is null. A delete has no value either.
 #[derive(Debug, Serialize, ToSchema)]
 struct ConflictValueObject {
     #[serde(flatten)]
     value: ValueText,
+    /// Whether the write has deleted the key. Omitted if it has not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    deleted: bool,
     gtid: String,
     hlc: Option<String>,
     server_id: u32,
@@ -70,9 +74,11 @@ impl From<&ConflictView> for ConflictObject {
 }
 
 impl From<&ConflictValue> for ConflictValueObject {
-    fn from(ConflictValue { dot, known }: &ConflictValue) -> Self {
+    fn from(value: &ConflictValue) -> Self {
+        let ConflictValue { dot, known } = value;
         Self {
-            value: known.as_ref().map(|(_, value)| ValueText::of(value)).unwrap_or_default(),
+            value: value.value().map(|value| ValueText::of(value)).unwrap_or_default(),
+            deleted: value.is_delete(),
             gtid: dot.to_string(),
             hlc: known.as_ref().map(|(hlc, _)| hlc.to_string()),
             server_id: dot.origin.server_id,
@@ -107,5 +113,13 @@ mod tests {
             + r#"{"gtid":"3-9f2c01ab:2","hlc":null,"server_id":3}],"claims":[{"by":"ada","until_ms":5}],"#
             + r#""settled_by":{"gtid":"3-9f2c01ab:9","hlc":"7.0","server_id":3,"reviewer":"ada"}}"#;
         assert_eq!(serde_json::to_string(&ConflictObject::from(&conflict)).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_delete_has_no_value() {
+        let known = Some((Hlc::new(7, 0), Bytes::from_static(ConflictValue::DELETE)));
+        let delete = ConflictValue { dot: Dot::new(Origin::new(3, 1), 1), known };
+        let expected = r#"{"deleted":true,"gtid":"3-00000001:1","hlc":"7.0","server_id":3}"#;
+        assert_eq!(serde_json::to_string(&ConflictValueObject::from(&delete)).unwrap(), expected);
     }
 }

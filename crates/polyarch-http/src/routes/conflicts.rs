@@ -11,13 +11,12 @@ use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
 use polyarch_model::api::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValueQuery, ConflictView, NewestConflicts,
-    ReviewAction, ReviewRequest,
+    ReviewAction, ReviewRequest, writing,
 };
 use polyarch_model::api::edit::Action;
 use polyarch_model::api::users::Access;
 use polyarch_model::api::{Refusal, Report, Request, Response, Supersede, Write};
 use polyarch_model::cluster::catalog::KeyspaceKind;
-use polyarch_redis::Component;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -139,7 +138,7 @@ async fn get_conflict(call: Call) -> Reply {
     // The context is read first, so that it covers no live value that the reviewer does not see.
     let read = reads::get(&call, &place, true).await?;
     let explanation = reads::explain(&call, &place).await?;
-    let record = Record::of(&call, &place, &read.view, Some(&explanation)).await?;
+    let record = Record::of(&call, &place, &read.view, Some(&explanation)).await?.with_deletes(&read);
     let (mut page, mut lookups) = (newest(&call, query_of(&place, &ConflictState::ALL)).await?, 0..LOOKUPS_MAX);
     for conflict in &mut page.conflicts {
         for value in &mut conflict.values {
@@ -190,7 +189,9 @@ async fn release_conflict(call: Call) -> Reply {
 with_value_actions! {
     /// A context and one decision.
     struct ResolveInput {
-        /// The context of the read on which the decision is based. Later values are kept; a changed Redis key fails.
+        /// The context of the read on which the decision is based. Later values are kept; a changed Redis key or
+        /// remnant fails. `*` replaces all values. A counter needs it, and so does a value or a delete for a Redis key
+        /// with several types.
         context: String,
         /// Keeps the value with this GTID, in each conflicting field that it wrote.
         sibling: Option<String>,
@@ -210,7 +211,11 @@ with_value_actions! {
 )]
 async fn resolve_conflict(call: Call) -> Reply {
     let (mut input, place) = (call.json::<ResolveInput>()?, writable_place(&call)?);
-    let (mut actions, supersede) = (input.take_actions()?, Supersede::Shown(edits::context(&input.context)?));
+    let mut actions = input.take_actions()?;
+    let supersede = match input.context.as_str() {
+        "*" => Supersede::all(),
+        context => Supersede::Shown(edits::context(context)?),
+    };
     if actions.len() + usize::from(input.sibling.is_some()) + usize::from(input.discard) != 1 {
         return Err(Problem::malformed(
             "give one of `sibling`, `value`, `document`, `delete`, `patch`, `fields` and `discard`",
@@ -221,12 +226,16 @@ async fn resolve_conflict(call: Call) -> Reply {
         return Err(Problem::new(StatusCode::CONFLICT, "no-conflict", detail));
     }
     let action = match actions.pop() {
-        Some(Action::Put(value)) => putting(&call, &place, [(FieldPath::opaque(), value)].into()).await?,
+        Some(Action::Put(value)) => putting(&call, &place, value).await?,
         Some(action) => action,
         None if input.discard => discarding(&call, &place, &supersede).await?,
         None => {
             let dot = parse("sibling", input.sibling.unwrap_or_default().as_bytes())?;
-            putting(&call, &place, written_by(&call, &place, dot, &UNRESOLVED, None).await?).await?
+            let conflicts = conflicts_of(&call, &place, &UNRESOLVED).await?;
+            match writing(written_by(&call, &place, dot, &conflicts, None).await?) {
+                Action::Put(value) => putting(&call, &place, value).await?,
+                action => action,
+            }
         }
     };
     review(&call, place, ReviewAction::Resolve { action, supersede }).await
@@ -235,7 +244,7 @@ async fn resolve_conflict(call: Call) -> Reply {
 /// The node's remnants can differ from those that the reviewer has seen, unless both reads have the same context.
 async fn discarding(call: &Call, place: &KeyspaceKey, seen: &Supersede) -> Result<Action, Problem> {
     let read = reads::get(call, place, true).await?;
-    if read.view.context.clone().map(Supersede::Shown).as_ref() != Some(seen) {
+    if !seen.is_all() && read.view.context.clone().map(Supersede::Shown).as_ref() != Some(seen) {
         let detail = "the key has changed since it was read, so nothing was written; read it again";
         return Err(Problem::new(StatusCode::PRECONDITION_FAILED, "changed", detail));
     }
@@ -260,6 +269,8 @@ struct RestoreInput {
 }
 
 /// Write a value that lost a conflict again
+///
+/// The write replaces only the values of that conflict. A later value stays, and is in a new conflict.
 #[utoipa::path(
     post, path = "/v1/conflicts/{conflict}/restore", tag = "conflicts", request_body = RestoreInput,
     responses((status = 200, body = Written)),
@@ -267,54 +278,61 @@ struct RestoreInput {
 async fn restore_value(call: Call) -> Reply {
     let (input, place) = (call.json::<RestoreInput>()?, writable_place(&call)?);
     let dot = parse("gtid", input.gtid.as_bytes())?;
-    let values = written_by(&call, &place, dot, &ConflictState::ALL, input.field.as_deref()).await?;
-    let action = putting(&call, &place, values).await?;
-    let supersede = reads::get(&call, &place, true).await?.view.context.map_or(Supersede::Nothing, Supersede::Shown);
-    review(&call, place, ReviewAction::Resolve { action, supersede }).await
+    let conflicts = conflicts_of(&call, &place, &ConflictState::ALL).await?;
+    let values = written_by(&call, &place, dot, &conflicts, input.field.as_deref()).await?;
+    review(&call, place, ReviewAction::restoring(dot, values, &conflicts)).await
 }
 
 /// Values by field. A value that is not a document has the empty path.
 type Fields = BTreeMap<FieldPath, Bytes>;
+
+/// All conflicts of a key in some states.
+async fn conflicts_of(
+    call: &Call,
+    place: &KeyspaceKey,
+    states: &[ConflictState],
+) -> Result<Vec<ConflictView>, Problem> {
+    let mut query = query_of(place, states);
+    let mut conflicts = Vec::new();
+    loop {
+        let page = *fetch!(call, Report::Conflicts(Box::new(query.clone())), Conflicts);
+        conflicts.extend(page.conflicts);
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(conflicts);
+        }
+    }
+}
 
 /// The values of one write in a key's conflicts. `only` selects one field.
 async fn written_by(
     call: &Call,
     place: &KeyspaceKey,
     dot: Dot,
-    states: &[ConflictState],
+    conflicts: &[ConflictView],
     only: Option<&str>,
 ) -> Result<Fields, Problem> {
     let missing =
         || Problem::not_found(format!("this node has no conflicting value of {dot}; another node may have it"));
-    let (mut query, mut fields) = (query_of(place, states), Fields::new());
-    loop {
-        let page = *fetch!(call, Report::Conflicts(Box::new(query.clone())), Conflicts);
-        for ConflictView { field, values, .. } in page.conflicts {
-            let is_wanted = only.is_none_or(|only| only == field.as_str()) && !fields.contains_key(&field);
-            let Some(value) = values.into_iter().find(|value| is_wanted && value.dot == dot) else { continue };
-            let (_, value) = match value.known {
-                Some(known) => known,
-                None => look_up(call, place, &field, dot).await?.ok_or_else(missing)?,
-            };
-            fields.insert(field, value);
-        }
-        query.after = page.next;
-        if query.after.is_none() {
-            return if fields.is_empty() { Err(missing()) } else { Ok(fields) };
-        }
+    let mut fields = Fields::new();
+    for ConflictView { field, values, .. } in conflicts {
+        let is_wanted = only.is_none_or(|only| only == field.as_str()) && !fields.contains_key(field);
+        let Some(value) = values.iter().find(|value| is_wanted && value.dot == dot) else { continue };
+        let (_, value) = match &value.known {
+            Some(known) => known.clone(),
+            None => look_up(call, place, field, dot).await?.ok_or_else(missing)?,
+        };
+        fields.insert(field.clone(), value);
     }
+    if fields.is_empty() { Err(missing()) } else { Ok(fields) }
 }
 
 /// A put of a document would skip the fields that equal the last read, and leave their conflicts open.
-async fn putting(call: &Call, place: &KeyspaceKey, mut fields: Fields) -> Result<Action, Problem> {
-    if fields.len() > 1 {
-        fields.remove(Component::TYPE_PATH);
+async fn putting(call: &Call, place: &KeyspaceKey, value: Bytes) -> Result<Action, Problem> {
+    if keyspaces::has_kind(call, &place.keyspace, KeyspaceKind::Doc).await? {
+        return Ok(Action::SetFields(vec![FieldEdit { path: FieldPath::opaque(), put: Some(value) }]));
     }
-    let is_document = keyspaces::has_kind(call, &place.keyspace, KeyspaceKind::Doc).await?;
-    Ok(match fields.get("") {
-        Some(value) if !is_document => Action::Put(value.clone()),
-        _ => Action::SetFields(fields.into_iter().map(|(path, value)| FieldEdit { path, put: Some(value) }).collect()),
-    })
+    Ok(Action::Put(value))
 }
 
 async fn newest(call: &Call, mut query: ConflictQuery) -> Result<ConflictPage, Problem> {

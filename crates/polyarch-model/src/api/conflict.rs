@@ -1,9 +1,12 @@
 //! Requests and responses of the conflict ledger ([`crate::ledger::Settled`]).
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, FieldPath, Hlc};
+use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::{Dot, FieldPath, Hlc, SealedContext, marker};
+use polyarch_redis::Component;
 use serde::{Deserialize, Serialize};
 
 use crate::api::Supersede;
@@ -204,8 +207,23 @@ pub struct ConflictValue {
     /// The write set that wrote the value.
     pub dot: Dot,
     /// The write set's HLC timestamp and the value. `None` if they were omitted or this node no longer stores them;
-    /// another node may.
+    /// another node may. The bytes of a [delete](Self::is_delete) are no value.
     pub known: Option<(Hlc, Bytes)>,
+}
+
+impl ConflictValue {
+    /// The bytes of every delete in a response, so that two deletes are equal. No register accepts them as a value.
+    pub const DELETE: &[u8] = marker::PREFIX;
+
+    /// Whether the write has deleted the key.
+    pub fn is_delete(&self) -> bool {
+        self.known.as_ref().is_some_and(|(_, value)| value == Self::DELETE)
+    }
+
+    /// The value, unless it is unknown or the write is a delete.
+    pub fn value(&self) -> Option<&Bytes> {
+        self.known.as_ref().map(|(_, value)| value).filter(|_| !self.is_delete())
+    }
 }
 
 /// A request for one value of a conflict.
@@ -264,6 +282,55 @@ pub enum ReviewAction {
     },
 }
 
+impl ReviewAction {
+    /// Writes the `values` of the write `dot` again, and replaces only the values of its conflicts. `conflicts` are all
+    /// those of the key.
+    pub fn restoring(dot: Dot, values: BTreeMap<FieldPath, Bytes>, conflicts: &[ConflictView]) -> Self {
+        // Conflicting shapes and types are listed separately, but are open together and resolved together.
+        let settler = |conflict: &ConflictView| conflict.settled_by.as_ref().map(|settler| settler.dot);
+        let has_write = |conflict: &&ConflictView| conflict.values.iter().any(|value| value.dot == dot);
+        let settlers: BTreeSet<Option<Dot>> = conflicts.iter().filter(has_write).map(settler).collect();
+        let related = conflicts.iter().filter(|conflict| settlers.contains(&settler(conflict)));
+        let dots = related.flat_map(|conflict| &conflict.values).map(|value| value.dot);
+        Self::Resolve { action: writing(values), supersede: Supersede::of_conflict(dots) }
+    }
+}
+
+/// The action that writes conflicting values again. A value that is not a document has the empty path.
+pub fn writing(mut values: BTreeMap<FieldPath, Bytes>) -> Action {
+    // The write of an element also conflicts in the type, if the key had several.
+    if values.len() > 1 {
+        values.remove(Component::TYPE_PATH);
+    }
+    match values.remove("") {
+        Some(value) if value == ConflictValue::DELETE => Action::Delete,
+        Some(value) => Action::Put(value),
+        None => {
+            let edit = |(path, value)| FieldEdit { path, put: Some(value) };
+            Action::SetFields(values.into_iter().map(edit).collect())
+        }
+    }
+}
+
+impl Supersede {
+    /// The first byte of a context that has the GTIDs of a conflict. No sealed context has this version.
+    const OF_CONFLICT: u8 = b'?';
+
+    /// The values of a conflict, for [`ReviewAction::Resolve`]. Any other write rejects this context. It is not sealed,
+    /// so it supersedes only values that the node has.
+    pub fn of_conflict(dots: impl IntoIterator<Item = Dot>) -> Self {
+        let mut bytes = vec![Self::OF_CONFLICT];
+        polyarch_crdt::append_encoded(&BTreeSet::from_iter(dots), &mut bytes);
+        Self::Shown(SealedContext::from_bytes(bytes))
+    }
+
+    /// The GTIDs that were passed to [`Supersede::of_conflict`]. `None` for any other context.
+    pub fn conflict_dots(&self) -> Option<BTreeSet<Dot>> {
+        let Self::Shown(context) = self else { return None };
+        postcard::from_bytes(context.as_bytes().strip_prefix(&[Self::OF_CONFLICT])?).ok()
+    }
+}
+
 impl ConflictView {
     /// The HLC timestamp of the latest write known to this node.
     pub fn latest(&self) -> Hlc {
@@ -305,5 +372,28 @@ mod tests {
         for texts in [[Some("a"), Some("b")], [Some("a"), None], [None, None]] {
             assert_eq!(state(texts), ConflictState::Settled, "{texts:?}");
         }
+    }
+
+    #[test]
+    fn a_restore_names_only_the_values_of_its_own_conflict() {
+        let dot = |seq| Dot::new(Origin::new(1, 7), seq);
+        let conflict = |seqs: [u64; 2], settler: Option<u64>| ConflictView {
+            keyspace: "k".to_owned(),
+            key: "a".into(),
+            field: FieldPath::opaque(),
+            state: ConflictState::Settled,
+            rule: None,
+            values: seqs.map(|seq| ConflictValue { dot: dot(seq), known: None }).into(),
+            claims: Vec::new(),
+            settled_by: settler.map(|seq| Settler { hlc: Hlc::new(1, 0), dot: dot(seq), reviewer: None }),
+        };
+        let conflicts = [conflict([3, 4], None), conflict([1, 2], Some(3))];
+        let delete = BTreeMap::from([(FieldPath::opaque(), Bytes::from_static(ConflictValue::DELETE))]);
+        let ReviewAction::Resolve { action, supersede } = ReviewAction::restoring(dot(1), delete, &conflicts) else {
+            panic!("a restore is a resolution");
+        };
+        assert_eq!(action, Action::Delete);
+        assert_eq!(supersede.conflict_dots(), Some([dot(1), dot(2)].into()));
+        assert_eq!(Supersede::all().conflict_dots(), None);
     }
 }

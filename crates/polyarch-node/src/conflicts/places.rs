@@ -1,7 +1,8 @@
 //! The mapping between stored records and the keys and fields that clients use. They differ in `redis` keyspaces.
 
 use bytes::Bytes;
-use polyarch_crdt::{FieldPath, Hlc};
+use polyarch_crdt::{FieldPath, Hlc, marker};
+use polyarch_model::api::conflict::ConflictValue;
 use polyarch_model::ledger::LedgerScope;
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_redis::{self as redis, COLLECTIONS, CollectionType, Component, Part, element_of_path};
@@ -61,6 +62,7 @@ pub(super) fn logical_field(key: &RecordKey, field: &FieldPath) -> FieldPath {
 pub(super) fn logical_value(key: &RecordKey, (hlc, value): (Hlc, Bytes)) -> (Hlc, Bytes) {
     match key.keyspace().is_redis().then(|| redis::Place::parse(key.key())).flatten() {
         Some(redis::Place { element: Some((of, _)), .. }) => (hlc, of.shown_value(value)),
+        None if marker::is_marker(&value) => (hlc, Bytes::from_static(ConflictValue::DELETE)),
         _ => (hlc, value),
     }
 }

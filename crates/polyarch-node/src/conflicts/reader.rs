@@ -1,5 +1,6 @@
 //! The scan of the ledger and of the remnants for one page of conflicts.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -211,9 +212,9 @@ impl<'a> ConflictReader<'a> {
         let record = self.reads.view.records.get(&key)?;
         self.examined_bytes += record.encoded_bytes();
         let record = if key.keyspace().is_redis() {
-            Arc::new(unexpired_redis_record(&self.reads.view, &key, &record)?)
+            Cow::Owned(unexpired_redis_record(&self.reads.view, &key, &record)?)
         } else {
-            self.reads.view.visible(record)
+            record.contenders(self.reads.view.time_for(&record))
         };
         self.take_record(&key, &record)?;
         Ok(true)
@@ -266,7 +267,7 @@ impl<'a> ConflictReader<'a> {
     fn state_of(&self, keyspace: KeyspaceId, field: &Field) -> Option<(ConflictState, Option<String>)> {
         let (_, definition) = self.catalog.called(keyspace)?;
         match definition.kind {
-            KeyspaceKind::Lww => Some((ConflictState::Merged, Some("lww".to_owned()))),
+            KeyspaceKind::Lww | KeyspaceKind::Counter => Some((ConflictState::Merged, Some("lww".to_owned()))),
             KeyspaceKind::Mv => Some((ConflictState::Open, None)),
             KeyspaceKind::Doc => {
                 let merged = self.reads.merging.field(&self.catalog, keyspace, field.path(), field.siblings()).merged;
@@ -274,7 +275,7 @@ impl<'a> ConflictReader<'a> {
                     if matches!(merged, Merged::Merged(_)) { ConflictState::Merged } else { ConflictState::Open };
                 Some((state, self.catalog.field_rule(keyspace, field.path()).map(|rule| rule.rule.clone())))
             }
-            KeyspaceKind::Set | KeyspaceKind::Counter => None,
+            KeyspaceKind::Set => None,
         }
     }
 

@@ -36,7 +36,7 @@ async fn a_resolved_conflict_keeps_its_values() {
             let Ok(Response::ConflictValue { known: Some((_, found)), .. }) = conflicts.value(&one) else { panic!() };
             assert_eq!(found, text);
         }
-        store.put("mv", "ada", "plums");
+        store.edit("mv", "ada", Action::Put("plums".into()), Supersede::all());
     }
 }
 

@@ -27,7 +27,7 @@ const LOG_BYTES: usize = 1 << 20;
 
 pub(super) fn value_at(reads: &Reads, place: &Place, dot: Dot) -> Result<Option<(Hlc, Bytes)>, Refusal> {
     let record = reads.view.records.get(&place.key)?;
-    let record = reads.view.visible(record);
+    let record = record.contenders(reads.view.time_for(&record));
     let record = redis::with_hidden_increments(&record);
     let (record, _) = document::sums::folded(&record);
     let live =

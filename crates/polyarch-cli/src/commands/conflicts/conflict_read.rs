@@ -42,10 +42,16 @@ impl<'a> ConflictRead<'a> {
         let has_sums = fields.iter().any(|field| field.rule.as_deref() == Some(CHANGES_RULE));
         fields.retain(|field| !matches!(field.rule.as_deref(), Some(REMNANT_RULE | CHANGES_RULE)));
         let is_redis = kind == KeyspaceKind::Lww && is_redis(session, &id.keyspace).await?;
-        let fields = if is_redis { redis_conflicts(session, id).await? } else { fields };
+        let fields = if kind == KeyspaceKind::Doc { fields } else { listed_conflicts(session, id).await? };
         let record = read.record();
-        let is_absent = record.is_none() && read.remnants().is_empty();
-        let context = if is_absent { Supersede::Nothing } else { read.shown() };
+        let context = if kind == KeyspaceKind::Counter {
+            // The read of a counter has no context.
+            Supersede::of_conflict(fields.iter().flat_map(|field| &field.siblings).map(|put| put.dot))
+        } else if record.is_none() && read.remnants().is_empty() {
+            Supersede::Nothing
+        } else {
+            read.shown()
+        };
         Ok(Self { session, id, kind, is_redis, read, record, fields, has_sums, context })
     }
 
@@ -64,10 +70,9 @@ impl<'a> ConflictRead<'a> {
         self.has_context(&other.read.shown()) && self.fields == other.fields
     }
 
-    /// Whether a write with an earlier context keeps the later values. A Redis command replaces all values, and a write
-    /// that creates an object discards the node's remnants in it.
-    pub(super) fn keeps_later_values(&self) -> bool {
-        !self.is_redis && self.remnants().is_empty()
+    /// Whether the key has values that no context names: the increments of a counter, or a hidden type.
+    pub(super) fn has_unnamed_values(&self) -> bool {
+        self.kind == KeyspaceKind::Counter || self.has_hidden_type()
     }
 
     /// Whether the value of a field includes the changes of a sum.
@@ -92,18 +97,14 @@ impl<'a> ConflictRead<'a> {
 
     /// The fields that have different live values or shapes. `only` restricts the result to one field.
     pub(crate) fn contested(&self, only: Option<&FieldPath>) -> Vec<&ExplainedField> {
-        // The values of a set or a counter are combined, and are no conflict.
-        let adds_up = matches!(self.kind, KeyspaceKind::Set | KeyspaceKind::Counter);
-        let is_doc = self.kind == KeyspaceKind::Doc;
-        let is_same = |one: &[u8], other: &[u8]| if is_doc { document::is_same_text(one, other) } else { one == other };
-        let differs =
-            |field: &ExplainedField| field.siblings.windows(2).any(|pair| !is_same(&pair[0].value, &pair[1].value));
+        let differs = |field: &ExplainedField| {
+            field.siblings.windows(2).any(|pair| !document::is_same_text(&pair[0].value, &pair[1].value))
+        };
         let has_another_shape = |field: &ExplainedField| {
             let mut others = self.fields.iter().map(|other| &other.path);
             others.any(|other| self.clash(other, &field.path))
         };
-        let is_contested =
-            |field: &ExplainedField| !adds_up && (self.is_redis || differs(field) || has_another_shape(field));
+        let is_contested = |field: &ExplainedField| !self.is_document() || differs(field) || has_another_shape(field);
         let is_meant = |field: &ExplainedField| only.is_none_or(|only| field.path == *only);
         self.fields.iter().filter(|field| is_meant(field) && is_contested(field)).collect()
     }
@@ -116,7 +117,7 @@ impl<'a> ConflictRead<'a> {
         one.is_below(other) || other.is_below(one)
     }
 
-    /// The values that edits replace, with their fields. Of a Redis key, only the conflicting values are known.
+    /// The values that edits replace, with their fields. Except in a document, only conflicting values are known.
     pub(super) fn replaced_by(&self, edits: &[FieldEdit]) -> Vec<(&FieldPath, &Bytes)> {
         let mut values: Vec<(&FieldPath, &Bytes)> = Vec::new();
         for field in &self.fields {
@@ -162,7 +163,8 @@ impl<'a> ConflictRead<'a> {
         if self.is_document() {
             return format!("{:#}\n", self.document()).into_bytes();
         }
-        let latest = values.iter().max_by_key(|sibling| (sibling.hlc, sibling.dot));
+        let values = values.iter().filter(|sibling| sibling.value != ConflictValue::DELETE);
+        let latest = values.max_by_key(|sibling| (sibling.hlc, sibling.dot));
         latest.map(|latest| latest.value.to_vec()).unwrap_or_default()
     }
 
@@ -218,31 +220,34 @@ impl<'a> ConflictRead<'a> {
     }
 }
 
-/// The conflicting parts of a Redis key. An explanation also has sums and deadlines, and only the first fields of a hash.
-async fn redis_conflicts(session: &Session, id: &ConflictId) -> Result<Vec<ExplainedField>, Error> {
+/// The unresolved conflicts of a key that is not a document. An explanation omits deletes and the values that they
+/// hide. That of a Redis key also has sums and deadlines, and only the first fields of a hash.
+async fn listed_conflicts(session: &Session, id: &ConflictId) -> Result<Vec<ExplainedField>, Error> {
     let query = ConflictQuery {
         keyspace: Some(id.keyspace.clone()),
         key: Some(id.key.clone()),
-        states: vec![ConflictState::Merged],
+        states: vec![ConflictState::Open, ConflictState::Claimed, ConflictState::Merged],
         since_ms: 0,
         limit: u32::MAX,
         order: ConflictOrder::Newest,
         after: None,
     };
     let sibling = |ConflictValue { dot, known }| known.map(|(hlc, value)| SiblingView { dot, hlc, value });
-    let field = |ConflictView { field, values, rule, .. }| {
+    let field = |ConflictView { field, values, rule, state, .. }| {
         let siblings: Vec<SiblingView> = values.into_iter().filter_map(sibling).collect();
-        let latest = siblings.iter().max_by_key(|sibling| (sibling.hlc, sibling.dot))?.value.clone();
-        Some(ExplainedField { path: field, siblings, outcome: FieldOutcome::Merged(latest), rule })
+        // A resolution needs only the variant.
+        let outcome = if state == ConflictState::Merged { FieldOutcome::Merged } else { FieldOutcome::Kept };
+        ExplainedField { path: field, siblings, outcome: outcome(Bytes::new()), rule }
     };
-    Ok(session.conflicts(query).await?.conflicts.into_iter().filter_map(field).collect())
+    Ok(session.conflicts(query).await?.conflicts.into_iter().map(field).collect())
 }
 
 /// The edits that set each of these fields to the value of one write, if that write has one.
 pub(crate) fn written_by(dot: Dot, fields: &[&ExplainedField]) -> Vec<FieldEdit> {
     let edit = |field: &&ExplainedField| {
         let sibling = field.siblings.iter().find(|sibling| sibling.dot == dot)?;
-        Some(FieldEdit { path: field.path.clone(), put: Some(sibling.value.clone()) })
+        let put = (sibling.value != ConflictValue::DELETE).then(|| sibling.value.clone());
+        Some(FieldEdit { path: field.path.clone(), put })
     };
     fields.iter().filter_map(edit).collect()
 }

@@ -6,7 +6,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Client, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView};
 use polyarch_model::text::plural;
 
-use super::{ConflictId, parse_key, style};
+use super::{ConflictId, parse_key, style, value_text};
 use crate::failure::Failure;
 use crate::json::ConflictObject;
 use crate::placements::each::{Each, Layout};
@@ -44,7 +44,8 @@ With --json, one line per conflict:
   {\"keyspace\", \"key\", \"field\", \"state\", \"rule\", \"values\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}],
    \"claims\": [{\"by\", \"until_ms\"}], \"settled_by\": {\"gtid\", \"hlc\", \"server_id\", \"reviewer\"}}
 A value that the node does not have is requested from the other members, even with --node. If no responding member \
-has the value, it is omitted and its \"hlc\" is null. Fields that do not apply are null or empty.
+has the value, it is omitted and its \"hlc\" is null. A delete has \"deleted\": true instead of a value. Fields that \
+do not apply are null or empty.
 
 Examples:
   polyarch conflicts list --state open
@@ -211,7 +212,7 @@ fn described(ConflictValue { dot, known }: &ConflictValue, latest: &str) -> Stri
     let server_id = dot.origin.server_id;
     match known {
         Some((hlc, value)) => {
-            let (value, time) = (shortened(escaped(value), VALUE_CHARS_MAX), moment(hlc.millis()));
+            let (value, time) = (shortened(value_text(value), VALUE_CHARS_MAX), moment(hlc.millis()));
             format!("{value} (server {server_id}, {})", short_time(&time, latest))
         }
         None => format!("? (server {server_id})"),

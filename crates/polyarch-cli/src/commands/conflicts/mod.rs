@@ -22,7 +22,8 @@ use clap::builder::styling::{AnsiColor, Style};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use polyarch_client::{
-    Client, ConflictOrder, ConflictQuery, ConflictState, ConflictView, Dot, FieldPath, ReviewAction, ReviewRequest,
+    Client, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, Dot, FieldPath, ReviewAction,
+    ReviewRequest,
 };
 
 pub(crate) use self::conflict_read::{ConflictRead, written_by};
@@ -43,7 +44,7 @@ pub(crate) enum Conflicts {
     #[command(after_help = "\
 Unresolved conflicts come first, then resolved conflicts, newest first. Each value is printed with the GTID that \
 `conflicts restore` and `conflicts resolve` accept. Values that the node does not have are requested from the other \
-members.
+members. A delete is printed as (deleted).
 
 If the key has an unresolved conflict, the last line has the context for `conflicts resolve --context`.
 
@@ -53,12 +54,17 @@ get --json`. The exit status is 1 if the key has had no conflict.
 Example:
   polyarch conflicts show settings/rate-limit")]
     Show(Which),
-    /// Restore a value that lost a conflict, replacing the current value
+    /// Restore a value that lost a conflict
     #[command(after_help = "\
-The value is written again with the context of a fresh read, and replicates like any other write. In a document or a \
-Redis hash, only the fields in which that write conflicted are changed, or only the field given by --field.
+The value is written again, and replaces only the values of its conflict. A later value stays, and is in a new \
+conflict: an mv key then has both values, and elsewhere reads return the restored value unless a merge rule applies. \
+In a document or a Redis hash, only the fields in which that write conflicted are changed, or only the field given by \
+--field. Restoring a delete deletes the values of its conflict. The increments of a counter add to the restored value.
 
-Exit status: 1 if no responding member has the value, 3 if another reviewer has claimed the key.
+Nothing is written if a later write cannot stay: a restored delete finds only later values, a sum has changes, or a \
+Redis key has later increments or elements.
+
+Exit status: 1 if no responding member has the value, 3 if another reviewer has claimed the key or nothing was written.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
@@ -215,6 +221,11 @@ impl Which {
         let written = client.review(self.id.review(action)).await?;
         print_written(&written, self.json)
     }
+}
+
+/// The printed form of a conflicting value, which can be a delete.
+fn value_text(value: &[u8]) -> String {
+    if value == ConflictValue::DELETE { "(deleted)".to_owned() } else { escaped(value) }
 }
 
 /// The style of a state. States that need a reviewer are highlighted on a terminal.

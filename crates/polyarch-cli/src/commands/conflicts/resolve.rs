@@ -4,11 +4,11 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::Args;
-use polyarch_client::{Client, Dot, ExplainedField, FieldEdit, FieldPath, Supersede};
+use polyarch_client::{Client, ConflictValue, Dot, ExplainedField, FieldEdit, FieldPath, Supersede};
 use polyarch_crdt::document;
 use polyarch_transfer::text::quoted;
 
-use super::{ConflictId, ConflictRead, Which, parse_field, written_by};
+use super::{ConflictId, ConflictRead, Which, parse_field, value_text, written_by};
 use crate::commands::data::bulk::{can_ask, is_confirmed};
 use crate::commands::data::context::parse_context;
 use crate::commands::data::open_conflicts::note_remnants;
@@ -31,9 +31,13 @@ resolved the conflict.
 Without --context or --replace, the command shows the values on a terminal, and asks before it replaces them. Without \
 a terminal, it needs one of the two options.
 
-Some resolutions cannot keep later values, so they write nothing if the key has changed since the read: --discard, \
---value for a whole document, --sibling in a document with sums, and any resolution of a Redis key or of a document \
-with a remnant. A Redis key with conflicting types does not accept --context.
+Some resolutions cannot keep later values, so they write nothing if the key has changed since the read: --value for \
+a whole document, --sibling in a document with sums, any resolution of a Redis key, and one that would discard a later \
+value of a remnant. A counter does not accept --context, and neither does a put or a delete of a Redis key with \
+conflicting types.
+
+If a delete or an expired value has won, --delete keeps the key absent, and --sibling writes the chosen value again. \
+The increments of a counter add to the chosen value.
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
 otherwise a string. A sum is overwritten. For a Redis collection, --value needs --field, and both have the form that \
@@ -120,16 +124,23 @@ impl Resolve {
         let session = client.session();
         let mut read = ConflictRead::of(&session, id).await?;
         self.check_conflict(&read)?;
-        if let Basis::Context(context) = &basis {
-            self.check_context(&read, context)?;
-            read.set_context(context.clone());
+        match &basis {
+            Basis::Context(context) => {
+                self.check_same_read(&read, context)?;
+                read.set_context(context.clone());
+            }
+            Basis::Replace if read.has_unnamed_values() => read.set_context(Supersede::all()),
+            Basis::Replace | Basis::Ask => {}
         }
         let resolution = self.decision.resolution(&read, self.field.as_ref())?;
         if matches!(basis, Basis::Ask) {
             confirm(id, &read, &resolution).await?;
-            let current = ConflictRead::of(&session, id).await?;
-            if !current.is_same_as(&read) {
-                self.check_keeps_later_values(&current)?;
+            // The user has confirmed values that no context names.
+            if read.has_hidden_type() {
+                if !ConflictRead::of(&session, id).await?.is_same_as(&read) {
+                    return Err(changed());
+                }
+                read.set_context(Supersede::all());
             }
         }
         let written = match resolution {
@@ -185,33 +196,23 @@ impl Resolve {
         Ok(())
     }
 
-    /// Fails if the write could replace a value that the context does not name.
-    fn check_context(&self, read: &ConflictRead<'_>, context: &Supersede) -> Result<(), Failure> {
-        if !read.has_context(context) {
-            self.check_keeps_later_values(read)?;
-        }
-        if read.has_hidden_type() {
-            return Err(Failure::refused(
-                "the key has values of several types, and a context names only one type, so nothing was written",
-            )
-            .hint("omit --context to confirm the values on a terminal, or pass --replace"));
-        }
-        Ok(())
-    }
-
-    /// Fails unless the decision is safe for a key that has changed since the user's read.
-    fn check_keeps_later_values(&self, current: &ConflictRead<'_>) -> Result<(), Failure> {
-        let Decision { sibling, value, discard, .. } = &self.decision;
+    /// Fails if the decision takes data from this read, and the user has read something else. The node checks the rest.
+    fn check_same_read(&self, read: &ConflictRead<'_>, context: &Supersede) -> Result<(), Failure> {
+        let Decision { sibling, value, .. } = &self.decision;
         // The difference from the current document would revert the later changes.
-        let is_whole_document = value.is_some() && self.field.is_none() && current.is_document();
+        let is_whole_document = value.is_some() && self.field.is_none() && read.is_document();
         // The value of a sibling includes the later changes of its sum, which would then count twice.
-        let chooses_sum = sibling.is_some() && current.has_sums();
-        if *discard || is_whole_document || chooses_sum || !current.keeps_later_values() {
-            return Err(Failure::refused("the key has changed since it was read, so nothing was written")
-                .hint("read it again with `polyarch conflicts show`"));
+        let chooses_sum = sibling.is_some() && read.has_sums();
+        if (is_whole_document || chooses_sum) && !read.has_context(context) {
+            return Err(changed());
         }
         Ok(())
     }
+}
+
+fn changed() -> Failure {
+    Failure::refused("the key has changed since it was read, so nothing was written")
+        .hint("read it again with `polyarch conflicts show`")
 }
 
 impl Decision {
@@ -257,7 +258,7 @@ async fn confirm(id: &ConflictId, read: &ConflictRead<'_>, resolution: &Resoluti
     }
     for (path, value) in values {
         match path.as_str() {
-            "" => note(&format!("  {}", escaped(value))),
+            "" => note(&format!("  {}", value_text(value))),
             path => note(&format!("  {} = {}", escaped(path.as_bytes()), escaped(value))),
         }
     }
@@ -271,7 +272,8 @@ async fn confirm(id: &ConflictId, read: &ConflictRead<'_>, resolution: &Resoluti
 
 fn note_replaced(contested: &[&ExplainedField]) {
     let siblings = contested.iter().flat_map(|field| &field.siblings);
-    let replaced: Vec<String> = siblings.map(|sibling| quoted(&sibling.value)).collect();
+    let values = siblings.filter(|sibling| sibling.value != ConflictValue::DELETE);
+    let replaced: Vec<String> = values.map(|sibling| quoted(&sibling.value)).collect();
     if !replaced.is_empty() {
         let omitted = if replaced.len() > LISTED_MAX { " and more" } else { "" };
         note(&format!("replaced {}{omitted}", replaced[..replaced.len().min(LISTED_MAX)].join(", ")));

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_client::{Claim, Client, ConflictState, ConflictValue, ConflictView, Settler, Supersede};
+use polyarch_client::{Claim, Client, ConflictState, ConflictValue, ConflictView, DocumentRead, Settler, Supersede};
 
-use super::{ConflictId, Which, style};
+use super::{ConflictId, Which, style, value_text};
 use crate::commands::data::authors::Authors;
 use crate::failure::Failure;
 use crate::json::ConflictObject;
@@ -20,9 +20,15 @@ pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(
     let authors = Authors::of(client, &id.keyspace, &id.key, writes).await?;
     let mut output = Output::stdout();
     for conflict in &conflicts {
-        match json {
-            true => output.json(&ConflictObject::from(conflict))?,
-            false => described(conflict, &authors).iter().try_for_each(|line| output.styled_line(line))?,
+        if *json {
+            output.json(&ConflictObject::from(conflict))?;
+            continue;
+        }
+        described(conflict, &authors).iter().try_for_each(|line| output.styled_line(line))?;
+        if let Some(Ok(read)) = &read
+            && let Some(line) = outcome(conflict, read)
+        {
+            output.line(line)?;
         }
     }
     output.flush()?;
@@ -65,10 +71,23 @@ fn described(conflict: &ConflictView, authors: &Authors) -> Vec<String> {
     [heading].into_iter().chain(values).chain(claims).chain(conflict.settled_by.as_ref().map(settler)).collect()
 }
 
+/// The winner of an `lww` conflict, where the timestamps do not show it. A delete can compete with an earlier timestamp
+/// than its own, and a value can have expired.
+fn outcome(conflict: &ConflictView, read: &DocumentRead) -> Option<String> {
+    if conflict.state != ConflictState::Merged {
+        return None;
+    }
+    let Some(record) = read.record() else {
+        return Some("  the key is absent, because a delete or an expired value has won".to_owned());
+    };
+    let winner = record.siblings().first()?.dot;
+    conflict.values.iter().any(ConflictValue::is_delete).then(|| format!("  reads return the value of {winner}"))
+}
+
 fn value(ConflictValue { dot, known }: &ConflictValue, authors: &Authors) -> String {
     let by = format!("by {}", authors.writer(*dot));
     match known {
-        Some((hlc, value)) => format!("  {}  {by} at {}  {dot}", escaped(value), moment(hlc.millis())),
+        Some((hlc, value)) => format!("  {}  {by} at {}  {dot}", value_text(value), moment(hlc.millis())),
         None => format!("  not stored on any responding member  {by}  {dot}"),
     }
 }

@@ -11,7 +11,7 @@ use super::decode_body;
 use crate::api::admin::Command;
 use crate::api::causes::RequestError;
 use crate::api::commit::Commit;
-use crate::api::conflict::{ConflictQuery, ConflictValueQuery, ReviewRequest};
+use crate::api::conflict::{ConflictQuery, ConflictValueQuery, ReviewAction, ReviewRequest};
 use crate::api::edit::{Action, Edit};
 use crate::api::history::{AuditQuery, LogQuery};
 use crate::api::query::{Condition, Query, QueryOptions, ReportRequest};
@@ -156,6 +156,7 @@ pub(in crate::api) fn interpret(request: &mut Request) {
 pub(in crate::api) fn encode(sent: &ClientRequest) -> Result<Vec<u8>, Refusal> {
     let request = match &sent.request {
         Request::Read(read) => of_read(read.clone())?,
+        Request::Write(Write::Review(review)) if is_restore(review) => return Err(RequestError::NodeTooOld.into()),
         Request::Write(write) => of_write(write.clone()),
         Request::Redis(commands) => Extended::Invocations(commands.mode, commands.invocations().to_vec()).into(),
         Request::Admin(admin) => of_admin(admin.clone()),
@@ -163,6 +164,10 @@ pub(in crate::api) fn encode(sent: &ClientRequest) -> Result<Vec<u8>, Refusal> {
     let header = if matches!(request, Either::Basic(_)) { BASIC } else { EXTENDED };
     let encoded = super::encode(&header, &(sent.id, sent.wait_ms, &sent.token, request));
     if encoded.is_complete { Ok(encoded.bytes) } else { Err(RequestError::NodeTooOld.into()) }
+}
+
+fn is_restore(review: &ReviewRequest) -> bool {
+    matches!(&review.action, ReviewAction::Resolve { supersede, .. } if supersede.conflict_dots().is_some())
 }
 
 fn of_read(read: Read) -> Result<Either, Refusal> {

@@ -274,6 +274,18 @@ pub enum ContentsError {
         "the value begins with the 12 bytes that mark a delete, so nothing was written; encode it, for example as Base64"
     )]
     ReservedValue,
+    /// A restore cannot keep the values of its key that are not part of its conflict.
+    #[error(
+        "the restore would remove values or increments that are not part of the conflict, so nothing was written. \
+         Read the key, and write or delete it yourself"
+    )]
+    OutsideConflict,
+    /// A resolution with a context would replace a Redis key that has a hidden type.
+    #[error(
+        "the key has values of several types, and a context names only one type, so nothing was written. To replace \
+         all types, use the option `replace` or the context `*`"
+    )]
+    HiddenType,
 }
 
 /// Why an idempotency key cannot be used. The write can be sent without one.

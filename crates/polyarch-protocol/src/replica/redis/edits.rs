@@ -1,19 +1,21 @@
 //! Native edits and conditions in a `redis` keyspace. They name logical keys, and run as Redis commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::{CausalContext, Dot};
+use polyarch_model::api::causes::ContentsError;
 use polyarch_model::api::commit::{Check, Condition, KeyExpiry};
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::ledger::can_differ;
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::Change;
 use polyarch_model::storage::Storage;
 use polyarch_redis::{
-    CollectionType, Command, CommandError, Component, EditError, ExpireIf, Expiry, KeyType, Operation, Reply, Source,
-    Summary, Transaction, element_of_path,
+    CollectionType, Command, CommandError, Component, EditError, ExpireIf, Expiry, KeyType, Operation, Part, Reply,
+    Source, Summary, Transaction, element_of_path,
 };
 
 use super::limits::is_value;
@@ -31,8 +33,16 @@ impl<S: Storage> Replica<S> {
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let mut commands = Vec::new();
+        let mut restored = None;
         for edit in edits.extract_if(.., |edit| self.write_view().is_redis(&edit.keyspace)).collect::<Vec<_>>() {
             let keyspace = self.write_view().keyspace_id(&edit.keyspace)?;
+            // A key that is absent has no later value, and the command must clear what has expired.
+            if is_resolution
+                && let Some(dots) = edit.supersede.conflict_dots()
+                && self.redis_deadline(keyspace, &edit.key)?.is_some()
+            {
+                restored = Some(dots);
+            }
             commands.extend(
                 self.commands_of(keyspace, edit, is_resolution)?.into_iter().map(|command| (keyspace, command)),
             );
@@ -61,20 +71,17 @@ impl<S: Storage> Replica<S> {
         for (keyspace, transaction) in &transactions {
             self.append_changes(*keyspace, transaction, changes)?;
         }
+        if let Some(dots) = restored {
+            keep_later_values(changes, &dots)?;
+        }
         self.write_view().check_count(changes.iter().filter(|change| is_value(change)).count())
     }
 
     fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Step>, Refusal> {
-        let Edit { keyspace: name, key, action, supersede } = edit;
-        // A command replaces all values, so a resolution must have seen them all.
-        if let (true, Supersede::Shown(context)) = (is_resolution && !supersede.is_all(), supersede) {
-            let current = CausalContext::of(&self.summary(keyspace, &key)?.record);
-            if self.write_view().open_context(&context, &RecordKey::new(keyspace, &key), usize::MAX)?.fields()
-                != current.fields()
-            {
-                return Err(Refusal::Changed { keyspace: name, key, dots: current.iter().collect() });
-            }
+        if is_resolution {
+            self.check_all_read(keyspace, &edit)?;
         }
+        let Edit { keyspace: name, key, action, .. } = edit;
         let operation = match action {
             Action::Delete => return Ok(vec![Step::Command(Command::Delete(vec![key]))]),
             Action::Put(value) => {
@@ -98,6 +105,36 @@ impl<S: Storage> Replica<S> {
             Action::Patch(_) => return Err(unsupported(&name, "a patch")),
         };
         Ok(vec![Step::Command(Command::Key(key, operation))])
+    }
+
+    /// A command replaces all values, so a resolution must have seen them all.
+    fn check_all_read(&mut self, keyspace: KeyspaceId, edit: &Edit) -> Result<(), Refusal> {
+        let Edit { keyspace: name, key, action, supersede } = edit;
+        let read = match supersede {
+            Supersede::Nothing => CausalContext::empty(),
+            Supersede::Shown(context) if !supersede.is_all() && supersede.conflict_dots().is_none() => {
+                self.write_view().open_context(context, &RecordKey::new(keyspace, key), usize::MAX)?
+            }
+            Supersede::Shown(_) | Supersede::Held => return Ok(()),
+        };
+        let current = CausalContext::of(&self.summary(keyspace, key)?.record);
+        if read.fields() != current.fields() {
+            return Err(Refusal::Changed { keyspace: name.clone(), key: key.clone(), dots: current.iter().collect() });
+        }
+        if matches!(action, Action::Put(_) | Action::Delete) && self.has_hidden_type(keyspace, key)? {
+            return Err(ContentsError::HiddenType.into());
+        }
+        Ok(())
+    }
+
+    fn has_hidden_type(&mut self, keyspace: KeyspaceId, key: &[u8]) -> Result<bool, Refusal> {
+        let mut transaction = self.redis_transaction(Some(keyspace), 0);
+        let components =
+            transaction.with(self.records_of(keyspace, &mut Usage::default()), |database| database.explain(key))?;
+        let has_string = components.iter().any(|component| component.path.as_str().is_empty());
+        let markers = components.iter().filter(|component| component.path.as_str() == Component::TYPE_PATH);
+        let collections: BTreeSet<&Bytes> = markers.flat_map(|one| &one.siblings).map(|marker| &marker.value).collect();
+        Ok(collections.len() + usize::from(has_string) > 1)
     }
 
     /// The key that a condition is checked against.
@@ -177,6 +214,23 @@ impl Step {
             EditError::Unsupported(edit) => unsupported(&keyspace(), edit),
         })
     }
+}
+
+/// Makes the changes of a restore supersede only the values of its conflict. A later string or element stays as a
+/// sibling.
+///
+/// # Errors
+/// If a change removes a later element or resets a later increment, which the ledger would not list.
+fn keep_later_values(changes: &mut [Change], conflict: &BTreeSet<Dot>) -> Result<(), Refusal> {
+    for change in changes.iter_mut().filter(|change| change.keyspace.is_redis()) {
+        let is_content = Part::of(&change.field).is_some_and(Part::is_content);
+        if can_differ(change) && change.effect.value().is_some() {
+            change.supersedes.retain(|dot| conflict.contains(dot));
+        } else if is_content && !change.supersedes.iter().all(|dot| conflict.contains(dot)) {
+            return Err(ContentsError::OutsideConflict.into());
+        }
+    }
+    Ok(())
 }
 
 fn unsupported(keyspace: &str, feature: &str) -> Refusal {

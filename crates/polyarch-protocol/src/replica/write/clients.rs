@@ -219,11 +219,15 @@ impl<S: Storage> Replica<S> {
         let (review, edit) = self.editor().accept_review(&reviewer.name, request, now)?;
         let is_conversion = edit.as_ref().is_some_and(|edit| edit.action.is_conversion());
         let kind = if is_conversion { EntryKind::Conversion } else { EntryKind::Resolution };
-        let resolution = edit.map(|edit| self.changes_of(vec![edit], &[], Intent::new(reviewer, Writer::Reviewer)));
-        let resolution =
-            resolution.transpose()?.map(|edited| if edited.has_effect { edited.changes } else { Vec::new() });
+        let resolution = edit.map(|edit| self.changes_of_resolution(edit, reviewer)).transpose()?;
         let changes = review.changes(resolution, self.write_view())?;
         self.write_for_client(changes.into(), None, Author::of(reviewer, kind), now)
+    }
+
+    fn changes_of_resolution(&mut self, mut edit: Edit, reviewer: &Login) -> Result<Vec<Change>, Refusal> {
+        let resolution = self.editor().prepare_resolution(&mut edit)?;
+        let edited = self.changes_of(vec![edit], &[], Intent::new(reviewer, Writer::Reviewer))?;
+        Ok(resolution.changes(edited))
     }
 
     /// The edits of a member that is cut off would conflict with a conversion, and its deletes would leave fragments.

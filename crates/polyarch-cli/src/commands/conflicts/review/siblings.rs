@@ -7,6 +7,7 @@ use polyarch_client::{FieldPath, SiblingView};
 use polyarch_crdt::document;
 use serde_json::Value;
 
+use crate::commands::conflicts::value_text;
 use crate::commands::data::authors::Authors;
 use crate::terminal::{escaped, moment, shortened};
 
@@ -27,7 +28,7 @@ struct Row {
 /// The lines to print: the values side by side if they fit in `columns`, and otherwise one below the other. `columns`
 /// is `None` without a terminal.
 pub(super) fn compared(siblings: &[SiblingView], authors: &Authors, columns: Option<usize>) -> Vec<String> {
-    let whole = || vec![row("value", siblings, |sibling| escaped(&sibling.value))];
+    let whole = || vec![row("value", siblings, |sibling| value_text(&sibling.value))];
     let mut rows = differing_fields(siblings).unwrap_or_else(whole);
     rows.push(row("by", siblings, |sibling| authors.writer(sibling.dot)));
     rows.push(row("at", siblings, |sibling| moment(sibling.hlc.millis())));

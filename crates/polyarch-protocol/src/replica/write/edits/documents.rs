@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::document::{
     self, Basis, Declarations, DocumentError, Draft, FieldWrite, Operation, ParsedWrite, WritingNode, sums,
 };
-use polyarch_crdt::{FieldPath, Record, seeded_bug};
+use polyarch_crdt::{Dot, FieldPath, Record, seeded_bug};
 use polyarch_model::api::edit::Action;
 use polyarch_model::api::{Refusal, Supersede};
 use polyarch_model::cluster::catalog::KeyspaceKind;
@@ -15,6 +15,7 @@ use polyarch_model::model::write_set::Change;
 use polyarch_model::storage::Storage;
 
 use super::conditions::current_dots;
+use super::resolutions::context_of_restore;
 use super::resolve::dots;
 use super::target::EditTarget;
 use super::under_review::keep_conflicts_open;
@@ -41,14 +42,19 @@ impl<S: Storage> Editor<'_, S> {
         debug_assert_eq!(self.view.catalog.kind(target.keyspace), Some(KeyspaceKind::Doc));
         let stored = self.staged.shared_record(&target.record_key)?;
         let record = stored.visible(self.view.state.wall_ms());
+        let declarations = self.view.catalog.declarations(target.keyspace);
         let context = match supersede {
+            _ if writer == Writer::Reviewer
+                && let Some(dots) = supersede.conflict_dots() =>
+            {
+                Some(context_of_restore(declarations, &record, action, &dots)?)
+            }
             // Each field can have siblings. A context that no node sealed is rejected whatever its length.
             Supersede::Shown(context) if !supersede.is_all() => {
                 Some(self.view.open_context(context, &target.record_key, usize::MAX)?)
             }
             Supersede::Shown(_) | Supersede::Held | Supersede::Nothing => None,
         };
-        let declarations = self.view.catalog.declarations(target.keyspace);
         let action = match action {
             Action::SetFields(fields) if writer == Writer::Leader && fields.iter().any(additions::is_addition) => {
                 &Action::SetFields(additions::computed(fields, &declarations.required.split(&record).kept)?)
@@ -114,6 +120,9 @@ impl<S: Storage> Editor<'_, S> {
         if writer == Writer::Application && *supersede == Supersede::Held && matches!(action, Action::Put(_)) {
             self.check_plain_put(target, &record, &draft, &writes)?;
         }
+        if writer == Writer::Reviewer && discards_unread_remnant(&draft, &record, &writes) {
+            return Err(self.refusal(DocumentError::Outdated { path: String::new() }, target, &record));
+        }
         // Like any other write, a conversion names the shapes of a conflict that has ended since its read.
         if let Some(read) = context.as_ref().filter(|_| action.is_conversion()) {
             let replaced = writes.iter().filter(|write| !write.supersedes.is_empty()).map(|write| &write.path);
@@ -178,6 +187,18 @@ impl<S: Storage> Editor<'_, S> {
 fn is_settled(declarations: &Declarations, record: &Record) -> bool {
     let split = declarations.required.split(record);
     split.remnants.is_empty() && document::conflicting(&split.kept).next().is_none()
+}
+
+/// Whether the writes supersede a value of a remnant that their writer has not read. A write that creates an object
+/// discards all remnants in it.
+fn discards_unread_remnant(draft: &Draft<'_>, record: &Record, writes: &[FieldWrite]) -> bool {
+    writes.iter().any(|FieldWrite { path, supersedes, .. }| {
+        let is_unread = |dot: &Dot| supersedes.contains(dot) && !draft.context().dots(path).contains(dot);
+        let field = sums::number_of_totals(path).map_or_else(|| path.clone(), FieldPath::from);
+        field.is_of_the_application()
+            && dots(record, path).iter().any(is_unread)
+            && !draft.remnants_of([&field].into_iter()).is_empty()
+    })
 }
 
 /// `parsed` is the text of a put or a patch.

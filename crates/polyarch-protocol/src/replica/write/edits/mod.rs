@@ -12,6 +12,7 @@ mod parsed;
 mod plain_puts;
 mod registers;
 mod repetitions;
+mod resolutions;
 mod resolve;
 mod review;
 mod sequence;
