@@ -10,7 +10,9 @@ import { documentScenarios } from './documents.scenarios.js';
 import { elementScenarios } from './elements.scenarios.js';
 import { historyScenarios } from './history.scenarios.js';
 import { queryScenarios } from './queries.scenarios.js';
-import { choose, closed, confirm, dataPath, look, markup, scenarios, see, tabAndPress } from './scenario.js';
+import {
+    choose, closed, confirm, dataPath, look, markup, reviewPath, scenarios, see, tabAndPress,
+} from './scenario.js';
 import { unsavedScenarios } from './unsaved.scenarios.js';
 
 const drawn = (page, name) => page.getByRole('img', { name }).waitFor({ state: 'attached' });
@@ -317,6 +319,45 @@ describe('the console', () => {
         await button(page.locator('.candidate', { hasText: loser }), 'Restore').click();
         await confirm(page, 'Restore');
         await cluster.expectValues(key, [loser]);
+    });
+
+    scenario('keeps a value that is written while the dialog of a restore is open', async (open) => {
+        for (const keyspace of ['mv', 'lww', 'doc']) {
+            const key = { keyspace, key: 'restored' };
+            const [lost, other, settling, newer] = ['lost', 'other', 'settling', 'newer'].map((v) => `{"v":"${v}"}`);
+            const replace = async (value) =>
+                cluster.write(1, { ...key, value, context: (await cluster.read(1, key)).context });
+            await cluster.conflict(key, lost, other);
+            await replace(settling);
+            const page = await open(1, reviewPath(key));
+            await button(page.locator('.candidate', { hasText: 'lost' }), 'Restore').click();
+            await replace(newer);
+            await confirm(page, 'Restore');
+            await closed(page);
+            const query = new URLSearchParams({ ...key, state: 'open,merged' });
+            const { items } = await cluster.api(1, 'GET', `/conflicts?${query}`);
+            const values = items.flatMap((item) => item.values.map(({ value }) => value));
+            assert.deepEqual(values, keyspace === 'doc' ? ['"newer"', '"lost"'] : [newer, lost]);
+            await replace('{"v":"done"}');
+        }
+    });
+
+    scenario('shows a delete that is concurrent with a value, and saves over both', async (open) => {
+        const key = { keyspace: 'mv', key: 'checkout' };
+        await cluster.write(1, { ...key, value: 'tea' });
+        await cluster.expectValues(key, ['tea']);
+        const { context } = await cluster.read(1, key);
+        await cluster.partitioned(async () => {
+            await cluster.write(1, { ...key, delete: true, context });
+            await cluster.write(2, { ...key, value: 'tea, milk', context });
+        });
+        await see(await open(1, reviewPath(key)), '(deleted)');
+        const page = await open(1, dataPath(key));
+        await see(page, '(deleted)');
+        await field(page, 'Value').fill('milk');
+        await button(page, 'Save').click();
+        await cluster.expectValues(key, ['milk']);
+        assert.equal((await cluster.read(1, key)).deletes, undefined);
     });
 
     scenario('shows markup as text, and fits it on a phone', async (open) => {

@@ -41,7 +41,7 @@
  * @typedef {{ name: string, id: string, kind: string, by_name: boolean, certified: boolean }} Keyspace
  * @typedef {{ paths: string[], state: string, entries: number | null, bytes: number | null }} Index
  * @typedef {{ key?: string, key_base64?: string }} Key
- * @typedef {{ value?: string, value_base64?: string }} Value Has neither member if the value is unknown.
+ * @typedef {{ value?: string, value_base64?: string, deleted?: true }} Value Has no member if the value is unknown.
  * @typedef {{ gtid: string, hlc: string | null, server_id: number, by?: string }} Write `Authors` sets `by`.
  * @typedef {Value & Write} Sibling
  * @typedef {Value & { path: string, rule: string | null, outcome: string, siblings: Sibling[] }} Field
@@ -49,6 +49,7 @@
  *     Its values are JSON text, as `readKey` returns them.
  * @typedef {Key & {
  *     siblings: Sibling[], context: string | null, fields?: Field[], expires_ms?: number | null, remnants?: Remnant[],
+ *     deletes?: Write[],
  * }} Entry
  */
 

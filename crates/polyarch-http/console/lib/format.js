@@ -57,8 +57,8 @@ export function keyText({ key, key_base64 }) {
 }
 
 /** @param {Value} value */
-export function isKnown({ value, value_base64 }) {
-    return typeof (value ?? value_base64) === 'string';
+export function isKnown({ value, value_base64, deleted }) {
+    return deleted === true || typeof (value ?? value_base64) === 'string';
 }
 
 /**
@@ -70,7 +70,8 @@ export function isDeclaration(name) {
 }
 
 /** @param {Value} value */
-export function valueText({ value, value_base64 }) {
+export function valueText({ value, value_base64, deleted }) {
+    if (deleted) return '(deleted)';
     if (typeof value_base64 === 'string') return binaryText(value_base64);
     return typeof value === 'string' ? visibleLines(value) || '(empty)' : '(not on this node)';
 }

@@ -52,7 +52,7 @@ export async function reviewView(session, params, signal) {
         update(around, isDocument && undecided.length > 0 && documentCard(review, open));
         update(remnants, remnantsCard(session, review, (decision, outcome) => act('resolve', decision, outcome)));
         update(history, past.length > 0 && card('History', review.has_more && hint('Older conflicts are not shown.'),
-            h('ul', { class: 'list' }, past.map((conflict) => pastConflict(session, conflict, act)))));
+            h('ul', { class: 'list' }, past.map((conflict) => pastConflict(session, review, conflict, act)))));
         context = review.context;
         // The form keeps its choices until the values change. Then the user has to choose again.
         const values = JSON.stringify(open.map(({ field, values }) => [field, values.map((value) => value.gtid)]));
@@ -106,20 +106,25 @@ function currentValue({ siblings }) {
     ];
 }
 
-/** @type {(session: Session, conflict: Conflict, act: Act) => HTMLElement} */
-function pastConflict(session, conflict, act) {
-    const { field, values, settled_by } = conflict;
+/** @type {(session: Session, review: Review, conflict: Conflict, act: Act) => HTMLElement} */
+function pastConflict(session, { siblings }, conflict, act) {
+    const { field, values, settled_by, state } = conflict;
+    // Timestamps do not show the winner, because a delete can compete with an earlier one than its own.
+    const isOfValue = state === 'merged' && !field;
+    /** @param {Sibling} value */
+    const hasWon = ({ gtid }) => isOfValue && siblings.some((sibling) => sibling.gtid === gtid);
     /** @param {Sibling} value */
     const restore = (value) => dialog('Restore this value?', 'Restore',
         () => act('restore', { gtid: value.gtid, field: field || undefined }, 'Restored.'),
         h('div', { class: 'candidate' }, valueBlock(value)),
-        h('p', {}, 'It replaces the current value, which the ledger keeps only if it was part of a conflict.'));
+        h('p', {}, 'It replaces the values of this conflict. A later value stays, and is in a new conflict.'));
     // The type of a Redis key is not a value that can be written.
     const mayRestore = session.mayWrite && field !== 'type';
     const bodies = compared(values);
     const candidates = values.map((value, index) => h('div', { class: 'candidate', 'data-key': value.gtid },
         h('div', { class: 'row spread' },
             writer(session, value),
+            hasWon(value) && badge('won', 'good'),
             mayRestore && isKnown(value) && button('Restore', () => restore(value))),
         bodies[index],
         !isKnown(value) && hint(h('code', {}, 'polyarch conflicts show'), ' also searches the other members.')));
@@ -127,6 +132,7 @@ function pastConflict(session, conflict, act) {
         h('div', { class: 'row' },
             field && h('code', {}, fieldText(field)), stateBadge(conflict),
             isOfRemnant(conflict) && badge('remnant'), hint(outcomeText(session, conflict))),
+        isOfValue && siblings.length === 0 && hint('The key is absent, because a delete or an expired value has won.'),
         h('div', { class: 'candidates' }, candidates));
 }
 

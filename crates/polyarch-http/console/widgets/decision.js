@@ -113,8 +113,9 @@ function question({ session, isDocument, editors }, path, conflicts) {
     const all = conflicts.flatMap(({ field, values }) => values.map((value) => ({ ...value, path: field })));
     // An array's anchor is a choice only if the array has no elements.
     const values = all.filter((one) => !isAnchor(one) || !all.some((other) => isElementOf(other, one)));
+    /** @type {Value[]} */
     const shown = values.map((value) => (isAnchor(value) ? { value: '[]' } : value));
-    const editor = editors.get(path) ?? valueEditor(shown[0], isDocument);
+    const editor = editors.get(path) ?? valueEditor(shown.find(({ deleted }) => !deleted) ?? {}, isDocument);
     editors.set(path, editor);
     editor.element.hidden = !editor.isEdited();
     /** @type {() => Choice | null} */

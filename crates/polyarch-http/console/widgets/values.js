@@ -27,7 +27,7 @@ export function valueBlock(value) {
 export function preview(value) {
     // Base64 is cut at a multiple of four characters.
     const [text, base64] = [value.value, value.value_base64].map((all) => all?.slice(0, 4 * PREVIEW_LENGTH_MAX));
-    const start = valueText({ value: text, value_base64: base64 });
+    const start = valueText({ ...value, value: text, value_base64: base64 });
     const showAll = () => messageDialog('Value', valueBlock(value));
     return h('div', { class: 'preview' }, h('pre', {}, shortened(start, PREVIEW_LENGTH_MAX)),
         start.length > PREVIEW_LENGTH_MAX && button('Show all', showAll));

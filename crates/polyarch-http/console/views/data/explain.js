@@ -17,7 +17,7 @@ const ROWS_MAX = 200;
  * @type {(target: Target, entry: Entry) => HTMLElement | false}
  */
 export function conflictNotice({ session, keyspace, place }, entry) {
-    const open = (entry.fields ?? []).filter((field) => isUndecided(field) && !isInRemnant(entry, field.path));
+    const open = undecidedFields(entry);
     const query = { state: 'open,claimed,merged,settled', keyspace: keyspace.name, key: place.key };
     const review = h('a', { href: withQuery('#/conflicts', query) }, 'Review');
     const isDocument = keyspace.kind === 'doc';
@@ -30,6 +30,18 @@ export function conflictNotice({ session, keyspace, place }, entry) {
     return open.length > 0 && h('div', { class: 'stack', 'data-key': 'conflicts' },
         notice('warn', `This key has ${subject}.`, review),
         h('ul', { class: 'list conflicting', 'aria-label': 'Conflicting values' }, items));
+}
+
+/**
+ * The deletes of an `mv` key conflict with its values, and no explanation has them.
+ * @type {(entry: Entry) => { path: string, siblings: Sibling[] }[]}
+ */
+function undecidedFields(entry) {
+    const { siblings, deletes = [], fields = [] } = entry;
+    if (deletes.length === 0) return fields.filter((field) => isUndecided(field) && !isInRemnant(entry, field.path));
+    /** @type {Sibling[]} */
+    const deleted = deletes.map((write) => ({ ...write, deleted: true }));
+    return [{ path: '', siblings: [...siblings, ...deleted] }];
 }
 
 /** @type {(session: Session, siblings: Sibling[], isDocument: boolean) => HTMLElement} */

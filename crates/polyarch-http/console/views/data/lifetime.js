@@ -28,7 +28,8 @@ export function deleteKey(target, state, pageHasChanged) {
             throw new Error('The collection has changed since it was shown, so nothing was deleted.');
         }
         const expected = hasLength && !anyway.checked ? String(description.length) : undefined;
-        await write(target, state, { delete: true }, { action: 'delete', expected });
+        const context = target.keyspace.kind === 'doc' ? undefined : entry?.context ?? undefined;
+        await write(target, state, { delete: true, context }, { action: 'delete', expected });
         await target.changed('Deleted.');
     }
     const size = hasLength ? ` with its ${lengthText(description)}` : '';

@@ -130,7 +130,8 @@ export function valuePart(target) {
         const fields = edits();
         // The context selects the value to edit if a whole object has several.
         if (fields) return writeIfUnchanged(place, current, { fields, context: current.context });
-        return writeIfUnchanged(place, current, { ...editor.read(), keep_ttl: Boolean(current.expires_ms) });
+        const context = shown && !isDocument ? current.context : undefined;
+        return writeIfUnchanged(place, current, { ...editor.read(), context, keep_ttl: Boolean(current.expires_ms) });
     }
     /** @type {Part['load']} */
     function load({ entry }) {
