@@ -176,7 +176,7 @@ fn the_sweep_waits_for_the_slowest_clock() {
 }
 
 #[test]
-fn the_sweep_waits_for_an_absent_member_during_the_grace_period() {
+fn the_sweep_waits_for_an_absent_member_that_has_the_key() {
     let mut cluster = Cluster::connected(2);
     cluster.nodes[0].commit(with_ttl(put_of("l/k", "v"), "l/k", Some(5_000))).expect("it is writable");
     cluster.live_ms(1_000);
@@ -190,5 +190,9 @@ fn the_sweep_waits_for_an_absent_member_during_the_grace_period() {
     cluster.live_ms(10_000);
     cluster.nodes[0].advance(24 * 3_600_000 + 37_000);
     cluster.live_ms(60_000);
+    assert!(!cluster.nodes[0].record("l/k").is_empty());
+    cluster.nodes[1].advance(24 * 3_600_000 + 37_000);
+    cluster.heal();
+    cluster.live_ms(25_000);
     assert!(cluster.nodes[0].record("l/k").is_empty());
 }

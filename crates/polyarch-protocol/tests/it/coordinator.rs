@@ -21,7 +21,6 @@ fn limited() -> Node {
         changes_max: 3,
         write_set_bytes_max: 400,
         siblings_max: 2,
-        context_dots_max: 2,
         ..Limits::default()
     };
     let mut node = Node::with(config);

@@ -9,6 +9,7 @@ mod samples;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod absences;
 mod alarms;
 mod amnesia;
 mod bases;
@@ -41,6 +42,7 @@ mod receipts;
 mod redis;
 mod redis_indexes;
 mod redis_scripts;
+mod registers;
 mod renewals;
 mod restricted;
 mod reviews;

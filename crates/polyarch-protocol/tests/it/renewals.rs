@@ -1,6 +1,5 @@
 //! Expired values that stay for a renewal: what the ledger, watches, conditions and limits make of them.
 
-use polyarch_crdt::CausalContext;
 use polyarch_model::api::commit::Commit;
 use polyarch_model::api::edit::Action;
 use polyarch_model::api::redis::{Commands, DatabaseId};
@@ -12,7 +11,7 @@ use polyarch_protocol::Work;
 use polyarch_redis::{Invocation, Value};
 
 use crate::ledger::settled_in_log_of;
-use crate::support::{Cluster, Node, commit_of, put_of, with_ttl};
+use crate::support::{Cluster, Node, change, commit_of, put_of, with_ttl};
 use crate::watch::{present, watch};
 
 fn cluster() -> Cluster {
@@ -100,7 +99,7 @@ fn a_renewed_value_that_cannot_be_merged_is_a_conflict_unless_it_was_read_or_del
     node.put("l/replaced", "new").unwrap();
     node.put_over("m/read", "new", Supersede::Shown(context)).unwrap();
     node.put("m/deleted", "new").unwrap();
-    node.commit(commit_of("m/deleted", Action::Delete)).unwrap();
+    node.write(vec![change("m/deleted", None, Supersede::all())]).unwrap();
     assert_eq!(redis(node, "SET lock new NX; SET deleted new; DEL deleted"), Value::OK);
     cluster.heal();
     cluster.live_ms(25_000);
@@ -139,10 +138,7 @@ fn the_sweep_of_an_ended_lifetime_fails_no_condition() {
         cluster.commit(0, with_ttl(put_of("l/k", "v"), "l/k", Some(ttl_ms))).unwrap();
         cluster.live_ms(200);
     }
-    let version = |node: &mut Node| {
-        let record = node.record("l/k");
-        CausalContext::of(&record.visible(node.now.wall_ms)).with_expiries(&record.expiry_dots())
-    };
+    let version = |node: &mut Node| node.context("l/k");
     let before = version(&mut cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].record("l/k").siblings(&Default::default()).len(), 2);
     cluster.live_ms(25_000);

@@ -64,5 +64,5 @@ fn the_setting_outlasts_a_truncation_and_changes_no_other_kind() {
     assert_eq!(put_twice(&mut cluster, "m/k"), ["1", "2"]);
     assert_eq!(put_twice(&mut cluster, "l/k"), ["2"]);
     set_strict(&mut cluster, "m", false);
-    assert_eq!(put_twice(&mut cluster, "m/k"), ["2"]);
+    assert_eq!(put_twice(&mut cluster, "m/other"), ["2"]);
 }

@@ -2,8 +2,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{
-    AppliedSet, CausalContext, ClusterKey, Dot, FieldPath, Hlc, Origin, Record, SealedContext, counter, document, mv,
+    AppliedSet, CausalContext, ClusterKey, Dot, FieldPath, Hlc, Origin, Record, SealedContext, counter, document,
 };
+use polyarch_crdt::register::Register;
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::event::Event;
 use polyarch_model::api::{Refusal, Response, Supersede, Written};
@@ -386,11 +387,11 @@ impl Node {
         self.settle();
         let (_, definition) = self.replica.catalog().keyspace(split(key).0).expect("the keyspace is known here");
         let (kind, record) = (definition.kind, self.record(key));
-        let siblings = record.siblings(&FieldPath::opaque());
+        let register = Register::at(&record, self.now.wall_ms);
         let text = |value: &Bytes| String::from_utf8_lossy(value).into_owned();
         let mut values: Vec<String> = match kind {
-            KeyspaceKind::Lww => polyarch_crdt::lww(siblings).map(|s| text(&s.value)).into_iter().collect(),
-            KeyspaceKind::Mv => mv(siblings).iter().map(|s| text(&s.value)).collect(),
+            KeyspaceKind::Lww => register.winner().map(|s| text(&s.value)).into_iter().collect(),
+            KeyspaceKind::Mv => register.values().map(|s| text(&s.value)).collect(),
             KeyspaceKind::Doc => {
                 let shown = document::show(&record, |_, siblings| document::latest(siblings));
                 shown.map(|shown| shown.value.to_string()).into_iter().collect()
@@ -414,7 +415,11 @@ impl Node {
     /// The context that a read of the key returns now.
     pub(crate) fn context(&mut self, key: &str) -> SealedContext {
         let record = self.record(key);
-        self.seal(key, &CausalContext::of(&record))
+        let kind = self.replica.catalog().keyspace(split(key).0).and_then(|(_, definition)| definition.kind.of_register());
+        match kind {
+            Some(kind) => self.seal(key, &Register::at(&record, self.now.wall_ms).full_context(kind)),
+            None => self.seal(key, &CausalContext::of(&record)),
+        }
     }
 
     /// A context of exactly these dots, as some node may have sealed it.
