@@ -52,3 +52,14 @@ pub(crate) fn siblings(record: &Record) -> &[Sibling] {
     let mut last = record.fields().iter().rev().take(2);
     last.find(|field| field.path().as_str() == FIELD).map_or(&[], |field| field.siblings())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_forms_are_frozen() {
+        assert_eq!(encode(None), &b"\x01\x00"[..]);
+        assert_eq!(encode(Some(Writer { id: *b"abcdefgh", home: 1 })), &b"\x01\x01abcdefgh"[..]);
+    }
+}

@@ -60,3 +60,23 @@ pub fn is_marker(stored: &[u8]) -> bool {
 pub fn agree(one: &[u8], other: &[u8]) -> bool {
     one == other || (is_marker(one) && is_marker(other))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Origin;
+
+    #[test]
+    fn the_stored_forms_are_frozen() {
+        let dot = Dot { origin: Origin { server_id: 2, epoch: 3 }, seq: 4 };
+        let forms: [(Marker, &[u8]); 3] = [
+            (Marker::Listed, b"\xff\x9c\x41\xe7deleted\0\x00"),
+            (Marker::Latest, b"\xff\x9c\x41\xe7deleted\0\x01"),
+            (Marker::Replacing((Hlc::new(0, 1), dot)), b"\xff\x9c\x41\xe7deleted\0\x02\x01\x02\x03\x04"),
+        ];
+        for (marker, stored) in forms {
+            assert_eq!(marker.encode(), stored);
+            assert_eq!(Marker::decode(stored), Some(marker));
+        }
+    }
+}

@@ -240,7 +240,7 @@ fn redis_findings(
     let due_times = Transaction::read_only(search.now_ms).with(Elements(keyspace, &mut *read), |database| {
         records.iter().map(|(key, record)| database.garbage_due_ms(key.key(), record)).collect::<Result<Vec<_>, _>>()
     });
-    let is_plain_part = |part: Part| part.is_content() || matches!(part, Part::Marker(_));
+    let is_plain_part = |part: Part| part.is_content() || matches!(part, Part::Marker(_) | Part::ScoreFlag(_));
     let mut findings = Vec::with_capacity(records.len());
     for ((key, record), mut due_ms) in records.iter().zip(due_times.ok()?) {
         let mut finding = if due_ms == 0 { Finding::Garbage } else { Finding::Nothing };

@@ -222,3 +222,25 @@ fn limited(mut dots: Vec<Dot>) -> Vec<Dot> {
     dots.truncate(LIVES_MAX);
     dots
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Origin, Record};
+
+    #[test]
+    fn the_stored_forms_are_frozen() {
+        let dots = |seq| vec![Dot { origin: Origin { server_id: 1, epoch: 2 }, seq }];
+        let lives = Lives {
+            lives: dots(5),
+            runs: dots(6),
+            overwritten_ms: Some(7),
+            competes: true,
+            at_ms: Some(8),
+            ..Lives::default()
+        };
+        let new = NewExpiry { expiry: Expiry { deadline_ms: 9, dots: dots(4) }, lives };
+        let stored = Deadlines::of(&Record::default()).encode(Some(new), &[]).unwrap();
+        assert_eq!(stored, [2, 9, 1, 1, 2, 4, 1, 1, 2, 5, 1, 1, 2, 6, 1, 7, 1, 0, 0, 1, 8, 0][..]);
+    }
+}

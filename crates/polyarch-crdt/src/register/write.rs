@@ -65,7 +65,7 @@ pub struct Write<'a> {
     pub is_shared: bool,
 }
 
-/// The values that an update has read were deleted or have expired.
+/// The values that an update has read were deleted or have expired, or were replaced while they had a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outdated;
 
@@ -148,9 +148,9 @@ impl<'r> Register<'r> {
 
     /// A blind delete in `lww` also beats a value that its node has yet to receive.
     fn has_no_effect(&self, delete: &Write<'_>, replaced: &[Dot]) -> bool {
-        match delete.replaces {
-            Replaces::Read { .. } => !self.removes_value(delete, replaced),
-            _ if delete.kind == Kind::Lww => replaced.is_empty() && !delete.is_shared,
+        match (delete.kind, delete.replaces) {
+            (_, Replaces::Read { is_ahead: true, .. }) => false,
+            (Kind::Lww, Replaces::All | Replaces::Held) => replaced.is_empty() && !delete.is_shared,
             _ => !self.entries.iter().any(|entry| !entry.is_marker() && has(replaced, entry.dot())),
         }
     }
@@ -225,8 +225,10 @@ impl<'r> Register<'r> {
         if parents.is_empty() {
             if let (Life::Read, Replaces::Read { context, is_ahead, .. }) = (put.life, put.replaces) {
                 let deadline_ms = context.register().deadline_ms.unwrap_or(NEVER);
-                let is_deleted = !context.is_empty() && self.is_absent() && !is_ahead;
-                if is_deleted || deadline_ms <= self.now_ms {
+                // The deadline of a replaced value can have changed since the read.
+                let is_replaced_here = !context.is_empty() && !is_ahead;
+                let has_ended = is_replaced_here && (self.is_absent() || deadline_ms != NEVER);
+                if has_ended || deadline_ms <= self.now_ms {
                     return Err(Outdated);
                 }
                 return Ok(Some((deadline_ms, context.iter().collect())));

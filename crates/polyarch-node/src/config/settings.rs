@@ -123,8 +123,8 @@ pub struct ClusterConfig {
     /// not restored, excuse the dead voter with `polyarch confirm --without ID --node ADDRESS`. `ID` is the server id
     /// of the dead voter, and `ADDRESS` is the address of the restarted voter.
     pub restart_check: RestartCheck,
-    /// How long an expired value is kept while a member is unreachable, in hours: see
-    /// `docs/reference/keys.md#deletion-of-expired-values`. Default 24.
+    /// How long all deleted and expired keys stay on disk while a member is unreachable, in hours. Afterwards only the
+    /// keys stay that the member can have: see `docs/reference/keys.md#a-member-that-stays-away`. Default 24.
     pub expiry_grace_hours: u32,
     /// The time between the Raft leader's heartbeats, in milliseconds. It must exceed the round-trip time between
     /// voters, and should be equal on all of them. Default 500.

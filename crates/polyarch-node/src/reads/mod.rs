@@ -182,7 +182,7 @@ impl Reads {
     pub(crate) fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<RecordView, Refusal> {
         let range = ScanRange::prefix(keyspace, &elements_prefix(key));
         let elements = self.view.records.scan(&range, SET_BUDGET)?;
-        let bytes = elements.records.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
+        let bytes: usize = elements.records.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
         if elements.is_full() || bytes > RECORD_BYTES_MAX {
             return Err(ContentsError::SetTooLarge.into());
         }

@@ -87,7 +87,9 @@ async fn neither_the_stats_nor_an_explanation_take_a_marker_for_a_value() {
     ];
     store.plant("lww", records.map(|(key, record)| (key.to_owned(), record)));
     let bytes = ["won", "winner", "due", "1"].concat().len() as u64;
-    let stats = KeyspaceStats { keys: 2, bytes, conflicting_keys: 2, expiring_keys: 1, expired_keys: 1 };
+    let mut stats = KeyspaceStats::default();
+    (stats.keys, stats.bytes, stats.conflicting_keys) = (2, bytes, 2);
+    (stats.expiring_keys, stats.expired_keys) = (1, 1);
     assert_eq!(keyspace_stats(&store.reads.view, "lww", None), Ok(Response::KeyspaceStats { stats, next: None }));
 
     assert_eq!(explained_values(&store, "lww", "won"), ["winner"]);

@@ -81,7 +81,8 @@ fn of_register(key: &[u8], record: &Record, kind: Kind, now_ms: u64) -> Keyspace
     let mut contenders = register.contenders();
     let is_conflicting =
         contenders.next().is_some_and(|first| contenders.any(|other| !marker::agree(&first.value, &other.value)));
-    let mut stats = KeyspaceStats { conflicting_keys: u64::from(is_conflicting), ..KeyspaceStats::default() };
+    let mut stats = KeyspaceStats::default();
+    stats.conflicting_keys = u64::from(is_conflicting);
     if let Some(deadline_ms) = register.deadline_ms(kind) {
         let value_bytes: usize = register.values().map(|value| value.value.len()).sum();
         stats.keys = 1;

@@ -60,7 +60,7 @@ pub struct CoordinationConfig {
     /// Whether the replica compensates for a wall clock that is evidently wrong. Default false, with which deadlines and
     /// timestamps follow [`Now::wall_ms`](crate::Now::wall_ms) alone.
     pub corrects_time: bool,
-    /// How long an expired value is kept while a member does not respond. Default 24 hours.
+    /// How long an unreachable member holds back the sweep of all keys, also of those that it cannot have. Default 24 hours.
     pub expiry_grace_ms: u64,
     /// The pause between two scans for expired values. Default 10,000.
     pub sweep_interval_ms: u64,

@@ -7,6 +7,7 @@
 //!    deletes it.
 //! 2. After a barrier, the sweeper has every key that a member without the record can have sent to the server.
 //! 3. It lists the keys of a keyspace before it next sweeps there. The list holds as long as that record does.
+//! 4. It lists them again when a member that had missed that barrier responds, because that member can have sent more.
 //!
 //! The period is measured by the monotonic clock, because no wall clock and no stored data show how long a member has been
 //! away: the data can be an old backup. A new sweeper finds the record, and lists the keys again.
@@ -79,7 +80,11 @@ impl Absences {
         }
         self.latest = Horizon { expired_by_ms, barrier: self.latest.barrier + 1, reached: Arc::new(reached) };
         for server_id in responded {
-            self.members.entry(server_id).or_default().horizon = self.latest.clone();
+            let horizon = &mut self.members.entry(server_id).or_default().horizon;
+            let earlier = std::mem::replace(horizon, self.latest.clone());
+            for member in self.members.values_mut() {
+                member.lists.retain(|_, (record, _)| earlier.reached.includes(*record));
+            }
         }
     }
 

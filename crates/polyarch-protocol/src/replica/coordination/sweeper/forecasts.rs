@@ -176,6 +176,7 @@ fn is_plain(change: &Change, puts_element: impl FnOnce(CollectionType) -> bool) 
     // Deletes at two sites can leave the head of an empty collection, and so can a marker that comes without an element.
     match Part::of(&change.field).filter(|_| is_put(change)) {
         Some(Part::Marker(of)) => puts_element(of),
+        Some(Part::ScoreFlag(_)) => true,
         Some(part) => part.is_content(),
         None => false,
     }

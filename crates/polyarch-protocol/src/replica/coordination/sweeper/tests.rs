@@ -179,6 +179,20 @@ fn a_recorded_member_holds_back_only_the_keys_that_were_listed_after_a_barrier()
 }
 
 #[test]
+fn a_list_is_discarded_when_a_member_first_confirms_its_record() {
+    let mut node = Node::new(expiring("cache").into_iter().chain([(absent_key(3), SystemRecord::Absent)]));
+    let record = node.fixture.catalog.schema().absent()[&3];
+    node.fixture.applied.reach(record);
+    node.confirm(&[1], WALL_MS);
+    let new = RecordKey::new(keyspace_id("cache"), b"new");
+    for expected_ms in [0, WALL_MS] {
+        node.state.absences.note_list(&[(3, record)], keyspace_id("cache"), &KeyList::new(Vec::new()));
+        node.confirm(&[1, 2], WALL_MS);
+        assert_eq!(node.expired_by_ms(&new), expected_ms);
+    }
+}
+
+#[test]
 fn a_pass_does_not_continue_with_the_time_from_before_a_correction() {
     let mut node = Node::new(expiring("cache"));
     node.tick(0).unwrap();
