@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::document::{EMPTY_OBJECT, sums};
+use polyarch_crdt::marker::is_marker;
+use polyarch_crdt::register::{Kind, Register};
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record, Sibling, counter, expiry, lww};
 use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_model::model::keyspace::KeyspaceId;
@@ -14,6 +16,7 @@ use polyarch_model::model::write_set::Change;
 use polyarch_redis::{Part, Place, Sum, cell_value, is_new_total};
 
 use crate::packed::PackedRecord;
+use crate::registers::before_expiry;
 use crate::sums::WantedSums;
 
 /// The timestamp of a value that is older than the history, and of which only the dot is known.
@@ -75,7 +78,29 @@ impl Form {
         }
     }
 
-    /// Whether a field holds data, and not a deadline, a type or the marks of a counter.
+    /// `None` for the forms that are no register.
+    pub(crate) fn of_register(self) -> Option<Kind> {
+        match self {
+            Self::Lww => Some(Kind::Lww),
+            Self::Mv => Some(Kind::Mv),
+            _ => None,
+        }
+    }
+
+    /// The deadline of a register or a document, which can be [`expiry::NEVER`]. `None` if it is absent.
+    pub(crate) fn deadline(self, record: &Record, now_ms: u64) -> Option<u64> {
+        match self.of_register() {
+            Some(kind) => Register::at(record, now_ms).deadline_ms(kind),
+            None => expiry::deadline(record, now_ms),
+        }
+    }
+
+    /// Whether the bytes of a sibling are the marker of a delete.
+    pub(crate) fn is_marker(self, sibling: &Sibling) -> bool {
+        self.of_register().is_some() && is_marker(&sibling.value)
+    }
+
+    /// Whether a field holds data, and not a deadline, a writer, a type or the marks of a counter.
     pub(crate) fn is_content(self, path: &FieldPath) -> bool {
         match self {
             Self::Redis | Self::Counter => Part::of(path).is_some_and(Part::is_content),
@@ -84,9 +109,10 @@ impl Form {
         }
     }
 
+    /// The sum of the increments, without the number that they add to.
     pub(crate) fn sum(self, record: &Record) -> Option<Sum> {
         match self {
-            Self::Counter => counter::value(record).map(Sum::from),
+            Self::Counter => counter::increments(record).map(Sum::from),
             Self::Redis => Sum::of(record),
             _ => None,
         }
@@ -95,8 +121,9 @@ impl Form {
     pub(crate) fn values(self, record: &Record) -> Values {
         let value = match self {
             Self::Doc => return document_values(record),
-            Self::Mv => return conflicting_values(record),
-            Self::Lww | Self::Set => lww(record.siblings(&FieldPath::opaque())).map(|latest| latest.value.clone()),
+            Self::Mv => return conflicting_values(&record.visible(0)),
+            Self::Lww => before_expiry(record).winner().map(|winner| winner.value.clone()),
+            Self::Set => lww(record.unnamed()).map(|latest| latest.value.clone()),
             Self::Counter => counter::value(record).map(|number| number.to_string().into()),
             Self::Redis => cell_value(record),
         };
@@ -141,7 +168,10 @@ impl Cell {
     pub(crate) fn has_removed_content(&self, form: Form) -> bool {
         let fields = self.wanted.iter().flat_map(|wanted| wanted.record.fields());
         let mut content = fields.filter(|field| form.is_content(field.path()));
-        content.any(|field| field.siblings().iter().any(|one| !self.live.siblings(field.path()).contains(one)))
+        content.any(|field| {
+            let is_removed = |one: &Sibling| !form.is_marker(one) && !self.live.siblings(field.path()).contains(one);
+            field.siblings().iter().any(is_removed)
+        })
     }
 
     /// Whether a value is wanted that is older than the history.

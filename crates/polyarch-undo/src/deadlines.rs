@@ -4,11 +4,12 @@
 //! Concurrent deadlines also extend each other, and a revert can only give one deadline to all values.
 
 use polyarch_crdt::expiry::{self, Expiry, NEVER};
-use polyarch_crdt::{Dot, Record, Sibling};
+use polyarch_crdt::marker::is_marker;
+use polyarch_crdt::{Dot, Field, Record, Sibling, about};
 use polyarch_model::model::write_set::Change;
 use polyarch_redis::{Part, has_expired};
 
-use crate::cell::{Stamp, is_deadline};
+use crate::cell::{Form, Stamp, is_deadline};
 
 #[derive(Default)]
 pub(crate) struct DeadlineHistory {
@@ -29,6 +30,8 @@ pub(crate) struct DeadlineHistory {
     outliving_writes: LatestWrites,
     /// Whether a write that came later in the log may have renewed those values.
     pub(crate) has_late_renewal: bool,
+    /// The removed values that would have stayed next to a later plain put, in a key with deadlines.
+    pub(crate) undetermined_values: Vec<Dot>,
 }
 
 /// The writes of a group that no later write of that group has seen.
@@ -117,8 +120,8 @@ impl DeadlineHistory {
             return Vec::new();
         }
         let fields = record.fields().iter().filter(|field| !is_deadline(field.path()));
-        let dots = fields.flat_map(|field| field.siblings()).map(|one| one.dot);
-        let deadlines = dots.map(|dot| (dot, expiry::deadline_of_value(record, dot)));
+        let deadlines = value_dots(fields.filter(|field| field.path().as_str() != about::FIELD))
+            .map(|dot| (dot, expiry::deadline_of_value(record, dot)));
         deadlines.filter(|(_, deadline_ms)| self.wrong_ms.contains(deadline_ms)).collect()
     }
 
@@ -132,16 +135,15 @@ impl DeadlineHistory {
     pub(crate) fn expired_on_time(&self, record: &Record, now_ms: u64) -> Vec<Dot> {
         let is_on_time = |deadline_ms| deadline_ms <= now_ms && !self.wrong_ms.contains(&deadline_ms);
         let fields = record.fields().iter().filter(|field| field.path().is_of_the_application());
-        let dots = fields.flat_map(|field| field.siblings()).map(|one| one.dot);
-        dots.filter(|dot| is_on_time(expiry::deadline_of_value(record, *dot))).collect()
+        value_dots(fields).filter(|dot| is_on_time(expiry::deadline_of_value(record, *dot))).collect()
     }
 
     /// The deadline that a record has without the wrong ones.
-    pub(crate) fn corrected(&self, record: &Record) -> u64 {
+    pub(crate) fn corrected(&self, form: Form, record: &Record) -> u64 {
         let is_wrong = |value: &[u8]| stored_deadline(value).is_some_and(|stored| self.wrong_ms.contains(&stored));
         let mut record = record.clone();
         record.retain_siblings(|path, one| !(is_deadline(path) && is_wrong(&one.value)));
-        expiry::deadline(&record, 0).unwrap_or(NEVER)
+        form.deadline(&record, 0).unwrap_or(NEVER)
     }
 }
 
@@ -154,6 +156,11 @@ impl LatestWrites {
         self.0.retain(|dot| !stamp.seen.includes(*dot));
         self.0.push(stamp.dot);
     }
+}
+
+/// Whether a part of a record has expired, and another part has not.
+pub(crate) fn is_partly_expired(form: Form, record: &Record, now_ms: u64) -> bool {
+    record.has_expiry() && expiry::next_deadline(record, 0) <= now_ms && form.deadline(record, now_ms).is_some()
 }
 
 /// Whether the visible values of a record expire at different times.
@@ -176,6 +183,10 @@ fn has_passed(Stamp { dot, hlc, .. }: Stamp<'_>, change: &Change, now_ms: u64) -
     let mut head = Record::default();
     head.add_siblings(&change.field, [Sibling { dot, hlc, value: value.clone() }]);
     Some(has_expired(&head, now_ms))
+}
+
+fn value_dots<'r>(fields: impl Iterator<Item = &'r Field>) -> impl Iterator<Item = Dot> {
+    fields.flat_map(Field::siblings).filter(|one| !is_marker(&one.value)).map(|one| one.dot)
 }
 
 fn stored_deadline(value: &[u8]) -> Option<u64> {

@@ -13,7 +13,7 @@ use polyarch_crdt::document::{
     member_path, sums,
 };
 use polyarch_crdt::totals::Amount;
-use polyarch_crdt::{Field, FieldPath, Record, expiry};
+use polyarch_crdt::{Field, FieldPath, Record};
 use polyarch_model::api::edit::Action;
 use serde_json::Value;
 
@@ -44,11 +44,6 @@ pub(crate) fn has_declared_form(record: &Record) -> bool {
             || document::has_whole_object(field.siblings())
     };
     record.fields().iter().any(is_declared)
-}
-
-/// Whether a part of a record has expired, and another part has not.
-pub(crate) fn is_partly_expired(record: &Record, now_ms: u64) -> bool {
-    record.has_expiry() && expiry::next_deadline(record, 0) <= now_ms && expiry::deadline(record, now_ms).is_some()
 }
 
 /// Whether [`plan`] applies to a document.

@@ -29,7 +29,9 @@ pub(crate) async fn select_author<H: History>(
 ) -> Result<BTreeSet<KeyspaceId>, H::Error> {
     let mut unattributed = BTreeSet::new();
     let Some(author) = selection.author.clone() else { return Ok(unattributed) };
-    let is_entry = |change: &&Change| keyspaces.contains(&change.keyspace) && change.field.as_str().is_empty();
+    let is_entry = |change: &&Change| {
+        keyspaces.contains(&change.keyspace) && change.field.as_str().is_empty() && !change.is_delete()
+    };
     let mut note = |WriteSet { dot, hlc, changes, .. }, _: &_| {
         if !selection.has_time(hlc) {
             return;

@@ -6,18 +6,18 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use polyarch_crdt::document::Declarations;
-use polyarch_crdt::expiry::{self, NEVER};
+use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Dot, FieldPath, Origin, Record, Sibling};
 use polyarch_model::model::write_set::{Change, Effect};
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Source, SourcePage, Transaction};
 
 use crate::cell::{Cell, Form, Stamp, UNKNOWN, is_deadline, is_reset_mark, is_total, totals};
 use crate::conversions::is_within_any;
-use crate::deadlines::{DeadlineHistory, ends_lifetime, has_several_deadlines};
-use crate::declared::is_partly_expired;
+use crate::deadlines::{DeadlineHistory, ends_lifetime, has_several_deadlines, is_partly_expired};
 use crate::doubts::Doubts;
 use crate::outlived::{Outlived, has_begun_again};
 use crate::overwritten::Notes;
+use crate::registers::{self, before_expiry, mark_expired, marker_in};
 use crate::selection::Selection;
 
 /// A native write has a time to live, so the deadline that it restores depends on its delay and on the node's clock.
@@ -158,7 +158,7 @@ impl KeyHistory {
                 deadline
             }
             Form::Set | Form::Counter => self.has_content().then_some(NEVER),
-            _ => self.cells.values().find_map(|cell| expiry::deadline(&cell.live, now_ms)),
+            form => self.cells.values().find_map(|cell| form.deadline(&cell.live, now_ms)),
         }
     }
 
@@ -210,6 +210,12 @@ impl KeyHistory {
             self.apply_cleanup(write);
             return;
         }
+        // The sweep of an expired key continues below, where its deadline decides what is wanted.
+        if registers::is_sweep(&write.changes) && (self.deadline(write.at_ms).is_some() || !self.has_content()) {
+            let has_mistake = self.mistake_ms.is_some();
+            self.apply_changes(write, |_| has_mistake);
+            return;
+        }
         if is_kept && self.repeats_sweep(write) {
             return;
         }
@@ -229,15 +235,9 @@ impl KeyHistory {
         let has_ended =
             self.wanted_deadline_ms.map_or(self.has_expired_early, |deadline_ms| deadline_ms <= write.at_ms);
         if has_ended && before.is_none() {
-            // A concurrent deadline can also apply to this write, and any Redis deadline to a concurrent write.
-            let is_redis = self.form == Form::Redis;
-            let still_applies = |path: &FieldPath, one: &Sibling| {
-                is_deadline(path) && (is_redis || !write.stamp.seen.includes(one.dot))
-            };
-            self.cells.values_mut().for_each(|cell| cell.live.retain_siblings(still_applies));
-            self.deadlines.note_discard(write.at_ms);
+            self.discard_expired_key(write);
             self.forget(write.stamp);
-            let only_removes = write.changes.iter().all(|one| one.effect == Effect::Delete || is_reset_mark(one));
+            let only_removes = write.changes.iter().all(|one| one.is_delete() || is_reset_mark(one));
             if is_kept && only_removes && self.wants_no_value() {
                 self.apply_changes(write, |_| false);
                 return;
@@ -260,30 +260,60 @@ impl KeyHistory {
         }
         self.deadlines.check_renewal(write.stamp, &write.changes);
         if is_kept {
+            let spared = self.spared_values(write);
             self.apply_kept(write, before, is_concurrent);
+            if let Some(spared) = spared {
+                self.restore_spared(spared);
+            }
             self.note_several_deadlines(write.at_ms);
+            self.note_hidden_deadline();
             self.correct_wrong_deadline();
         } else {
             self.apply_reverted(write, before, selection);
         }
     }
 
+    /// Removes the values of a key that has expired in both versions. Its markers still hide concurrent values.
+    fn discard_expired_key(&mut self, write: &Write<'_>) {
+        let form = self.form;
+        // A concurrent deadline can also apply to this write, and any Redis deadline to a concurrent write.
+        let still_applies = |path: &FieldPath, one: &Sibling| {
+            form.is_marker(one) || (is_deadline(path) && (form == Form::Redis || !write.stamp.seen.includes(one.dot)))
+        };
+        for cell in self.cells.values_mut() {
+            if form == Form::Lww {
+                mark_expired(&mut cell.live, write.at_ms);
+                if let Some(wanted) = &mut cell.wanted {
+                    mark_expired(&mut wanted.record, write.at_ms);
+                }
+            }
+            cell.live.retain_siblings(still_applies);
+        }
+        self.deadlines.note_discard(write.at_ms);
+    }
+
     /// Removes the values that have expired on time from both versions of a key that still has others. A revert can
     /// neither delete nor restore them.
     pub(crate) fn drop_expired_part(&mut self, now_ms: u64) {
-        let Some(record) = self.native_record().filter(|record| is_partly_expired(record, now_ms)) else { return };
+        let form = self.form;
+        let Some(record) = self.native_record().filter(|one| is_partly_expired(form, one, now_ms)) else { return };
         let expired = self.deadlines.expired_on_time(record, now_ms);
         let is_new_document = self.mistake_ms.is_none() && has_begun_again(record, now_ms);
-        self.later.has_partial_expiry |= self.form == Form::Doc && !is_new_document;
+        self.later.has_partial_expiry |= form == Form::Doc && !is_new_document;
         if !expired.is_empty() {
             self.deadlines.note_discard(now_ms);
         }
-        let stays = |path: &FieldPath, one: &Sibling| !(path.is_of_the_application() && expired.contains(&one.dot));
+        let stays = |path: &FieldPath, one: &Sibling| {
+            form.is_marker(one) || !(path.is_of_the_application() && expired.contains(&one.dot))
+        };
         for (record_key, cell) in &mut self.cells {
             let before = Record::clone(&cell.live);
             cell.live.retain_siblings(stays);
             self.outlived.insert_removed(record_key, &before, &cell.live);
             if let Some(wanted) = &mut cell.wanted {
+                if form == Form::Lww && !expired.is_empty() {
+                    mark_expired(&mut wanted.record, now_ms);
+                }
                 wanted.record.retain_siblings(stays);
             }
         }
@@ -312,7 +342,10 @@ impl KeyHistory {
     fn repeats_sweep(&self, write: &Write<'_>) -> bool {
         let is_void = |change: &Change| {
             change.effect == Effect::Delete
-                && self.cells.get(&change.key).is_none_or(|cell| cell.live.siblings(&change.field).is_empty())
+                && self
+                    .cells
+                    .get(&change.key)
+                    .is_none_or(|cell| cell.live.siblings(&change.field).iter().all(|one| self.form.is_marker(one)))
         };
         write.changes.iter().all(|change| is_void(change) || is_reset_mark(change))
             && (self.has_expired_early
@@ -326,10 +359,12 @@ impl KeyHistory {
         changes.iter().all(|change| change.effect == Effect::Delete && !self.form.is_content(&change.field))
     }
 
-    /// A cleanup is not a later write. The restored values still need their deadlines and their long names.
+    /// A cleanup is not a later write. The restored values still need their deadlines, long names and score flags.
     fn apply_cleanup(&mut self, write: &Write<'_>) {
         let has_mistake = self.mistake_ms.is_some();
-        let is_needed = |change: &Change| is_deadline(&change.field) || change.field.as_str() == Part::Name.path();
+        let is_needed = |change: &Change| {
+            is_deadline(&change.field) || matches!(Part::of(&change.field), Some(Part::Name | Part::ScoreFlag(_)))
+        };
         self.apply_changes(write, |change| has_mistake && is_needed(change));
     }
 
@@ -391,6 +426,7 @@ impl KeyHistory {
         if before.is_none() && self.wants_no_value() && self.elements(STREAM).next().is_none() {
             self.wanted_deadline_ms = None;
         }
+        self.later.has_replaced |= self.has_wrong_rank(write);
         if let Some(wrong) = self.note_conversion(write) {
             self.apply_changes(write, |change| is_within_any(change, &wrong));
             if self.wanted_deadline_ms.is_none() {
@@ -415,12 +451,17 @@ impl KeyHistory {
         self.later.has_replaced |= can_sweep && write.changes.iter().any(resets);
         self.later.has_other_undo |= write.writer == Writer::OtherUndo;
         self.later.has_created |= before.is_none() && after.is_some();
-        let is_delete = (before.is_some() && after.is_none()) || (!has_expired_early && self.deletes_all_seen(write));
+        let leaves_absent = after.is_none() && (before.is_some() || marker_in(&write.changes).is_some());
+        let is_delete = leaves_absent || (!has_expired_early && self.deletes_all_seen(write));
         let other_deadline_ms = self.wanted_deadline_ms.filter(|wanted| Some(*wanted) != after);
         if write.changes.iter().any(|change| self.sets_whole_key(change)) {
             // A put that only adds a sibling also supersedes the expired ones.
             self.later.has_replaced |= form == Form::Mv && can_sweep;
             self.later.has_replaced |= self.cells.values().any(|cell| self.is_missing(cell));
+            // The values that it leaves keep what a reverted write has done to their deadline.
+            self.deadlines.is_uncertain |= form == Form::Mv
+                && self.wanted_deadline_ms.is_some_and(|wanted| Some(wanted) != before)
+                && self.cells.values().any(|cell| before_expiry(&cell.live).values().count() > 1);
             self.forget(write.stamp);
             // `APPEND` and `KEEPTTL` keep the deadline, and cannot be distinguished from a `SET` of the same one.
             let may_have_copied = form == Form::Redis && after == before && other_deadline_ms.is_some();
@@ -474,7 +515,7 @@ impl KeyHistory {
     fn correct_wrong_deadline(&mut self) {
         if self.wanted_deadline_ms.is_none() && self.wrong_deadline().is_some() {
             let wanted = self.cells.values().find_map(|cell| cell.wanted.as_ref());
-            self.wanted_deadline_ms = wanted.map(|wanted| self.deadlines.corrected(&wanted.record));
+            self.wanted_deadline_ms = wanted.map(|wanted| self.deadlines.corrected(self.form, &wanted.record));
             self.deadlines.is_uncertain = true;
         }
     }
@@ -494,10 +535,11 @@ impl KeyHistory {
 
     /// Whether a writer who knew of the mistake has deleted all that it saw of the key. A concurrent revert can remain.
     fn deletes_all_seen(&self, Write { stamp, changes, .. }: &Write<'_>) -> bool {
-        let is_seen = |one: &Sibling| one.dot == stamp.dot || stamp.seen.includes(one.dot);
+        let is_seen =
+            |one: &Sibling| !self.form.is_marker(one) && (one.dot == stamp.dot || stamp.seen.includes(one.dot));
         let mut fields = self.cells.values().flat_map(|cell| cell.live.fields());
         self.has_seen_mistake(*stamp)
-            && changes.iter().any(|change| change.effect == Effect::Delete && self.form.is_content(&change.field))
+            && changes.iter().any(|change| change.is_delete() && self.form.is_content(&change.field))
             && !fields.any(|field| self.form.is_content(field.path()) && field.siblings().iter().any(is_seen))
     }
 
@@ -510,7 +552,7 @@ impl KeyHistory {
 
     /// Whether a change replaces a Redis key of any type, or a whole value, together with its deadline.
     pub(crate) fn sets_whole_key(&self, change: &Change) -> bool {
-        let is_value = change.field.as_str() == Part::Value.path() && change.effect != Effect::Delete;
+        let is_value = change.field.as_str() == Part::Value.path() && !change.is_delete();
         is_value
             && (matches!(self.form, Form::Lww | Form::Mv) || self.form == Form::Redis && Place::is_head(&change.key))
     }
@@ -555,11 +597,15 @@ impl KeyHistory {
         cell.wanted.is_some() && self.form.values(&cell.live).is_empty() && !cell.wanted_values(self.form).is_empty()
     }
 
-    fn wants_no_value(&self) -> bool {
+    pub(crate) fn wants_no_value(&self) -> bool {
         self.cells.values().all(|cell| cell.wanted_values(self.form).is_empty())
     }
 
-    fn has_content(&self) -> bool {
+    /// Whether the live key has a value that no marker hides. It can have expired.
+    pub(crate) fn has_content(&self) -> bool {
+        if self.form.of_register().is_some() {
+            return self.cells.values().any(|cell| !before_expiry(&cell.live).is_absent());
+        }
         let mut fields = self.cells.values().flat_map(|cell| cell.live.fields());
         fields.any(|field| !field.siblings().is_empty() && self.form.is_content(field.path()))
     }

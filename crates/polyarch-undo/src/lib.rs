@@ -3,7 +3,8 @@
 //! - `history` is the input, which the caller reads from backups and from a node's log.
 //! - `selection` and `keyspaces` find the selected keys and the dropped settings in it, and `entries` the authors.
 //! - `replay` computes each `key` twice, `cell` by cell: as it is, and as it would be without the selected writes.
-//!   `documents`, `sums` and `packed` have the parts that are specific to documents, and `deadlines` those of expiry.
+//!   `documents`, `sums` and `packed` have the parts that are specific to documents, `registers` those of `lww` and `mv`
+//!   keys, and `deadlines` those of expiry.
 //! - `plan` turns the difference into edits, or finds no safe rule. `script` has those of Redis keys, and `declared`
 //!   those of documents with declarations.
 //! - `doubts`, `conversions`, `overwritten` and `transactions` find the reverts that could leave a wrong result.
@@ -36,6 +37,7 @@ mod outlived;
 mod overwritten;
 mod packed;
 mod plan;
+mod registers;
 mod replay;
 mod requests;
 mod script;

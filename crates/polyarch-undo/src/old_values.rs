@@ -1,7 +1,7 @@
 //! The values that a key had before its first reverted write.
 
 use polyarch_crdt::document::{Required, sums};
-use polyarch_crdt::expiry::{self, NEVER};
+use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{FieldPath, Record, Sibling, counter, document, lww};
 use polyarch_model::api::{RecordView, SiblingView};
 use polyarch_model::model::keyspace::split_element;
@@ -28,7 +28,7 @@ impl KeyHistory {
             let siblings = shown(self.form, record_key, &cell.old.visible(at_ms), required)?;
             let siblings =
                 siblings.into_iter().map(|Sibling { dot, hlc, value }| SiblingView { dot, hlc, value }).collect();
-            let deadline_ms = expiry::deadline(&cell.old, at_ms).filter(|deadline_ms| *deadline_ms != NEVER);
+            let deadline_ms = self.form.deadline(&cell.old, at_ms).filter(|deadline_ms| *deadline_ms != NEVER);
             Some((RecordView { siblings, context: None }, deadline_ms))
         })
     }

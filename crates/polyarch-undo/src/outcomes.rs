@@ -131,7 +131,7 @@ impl Outcomes {
             (key.later.has_replaced || key.later.has_overwritten) && !is_unresolved
         });
         overwritten.flat_map(|((index, _), key)| {
-            key.notes.missing.iter().map(|hash| Note::new(&replay.keyspaces[*index].name, *hash))
+            key.notes.missing.iter().map(|hash| Note::new(&replay.keyspaces[*index], *hash))
         })
     }
 }

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use polyarch_crdt::document::{FieldWrite, sums};
 use polyarch_crdt::outlived::marked_path;
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Record, expiry};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Record, expiry, register};
 use polyarch_model::model::write_set::{Change, Effect};
 use polyarch_redis::{Part, Place, has_expired};
 
 use crate::cell::{Form, is_deadline, is_reset_mark};
 use crate::key::{KeyHistory, Write, Writer};
+use crate::registers::is_annotation;
 
 /// The values that the history has deleted and the nodes may still store, by record key and field.
 #[derive(Default)]
@@ -46,6 +47,17 @@ pub(crate) fn has_begun_again(record: &Record, now_ms: u64) -> bool {
     let (expired, visible): (Vec<_>, Vec<_>) = values.partition(|(_, deadline_ms)| *deadline_ms <= now_ms);
     let ended_ms = expired.iter().map(|(_, deadline_ms)| *deadline_ms).max();
     ended_ms.is_some_and(|ended_ms| visible.iter().all(|(written_ms, _)| *written_ms >= ended_ms))
+}
+
+/// The deletes of the expired values that hide nothing, and of their deadlines and writers.
+fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
+    if !register::has_own_forms(record) {
+        return expiry::garbage(record, now_ms);
+    }
+    let mut deletes = register::garbage(record, now_ms, &|_| false);
+    let has_value = deletes.iter().any(|delete| delete.path.is_of_the_application());
+    deletes.retain(|delete| has_value && !is_annotation(&delete.path));
+    deletes
 }
 
 impl KeyHistory {
@@ -94,7 +106,7 @@ impl KeyHistory {
         if !self.cells.get(record_key).is_some_and(|cell| cell.live.has_expiry()) {
             return Vec::new();
         }
-        let mut deletes = expiry::garbage(&self.as_written(record_key, write, true), write.at_ms);
+        let mut deletes = garbage(&self.as_written(record_key, write, true), write.at_ms);
         deletes.iter_mut().for_each(|delete| delete.supersedes.retain(|dot| *dot != write.stamp.dot));
         deletes.retain(|delete| delete.put.is_some() || !delete.supersedes.is_empty());
         deletes.into_iter().map(|delete| (record_key.clone(), delete)).collect()

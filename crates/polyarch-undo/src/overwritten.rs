@@ -14,6 +14,7 @@ use polyarch_model::model::write_set::Change;
 use crate::cell::{Form, is_deadline};
 use crate::documents::{is_addition, value_path};
 use crate::key::{KeyHistory, Write, Writer, by_record};
+use crate::registers::is_sweep;
 use crate::selection::Selection;
 
 /// The notes of one key.
@@ -44,7 +45,7 @@ impl KeyHistory {
             let notes = if selection.fields.is_empty() { vec![of_key()] } else { selected.map(of_field).collect() };
             self.notes.missing.extend(notes.into_iter().filter(|note| !logged.contains(note)));
         }
-        if logged.is_empty() || matches!(write.writer, Writer::Mistake | Writer::ThisUndo) {
+        if logged.is_empty() || matches!(write.writer, Writer::Mistake | Writer::ThisUndo) || is_sweep(&write.changes) {
             return;
         }
         let is_noted = logged.contains(&of_key());

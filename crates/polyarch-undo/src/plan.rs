@@ -132,7 +132,7 @@ pub(crate) fn plan(
 
 fn revert(key: &mut KeyHistory, keyspace: &SelectedKeyspace, now_ms: u64) -> Result<Option<Revert>, Unsafe> {
     key.drop_expired_part(now_ms);
-    if key.deadlines.has_late_renewal {
+    if key.deadlines.has_late_renewal || key.wants_undetermined_value() {
         return Err(Unsafe::Deadline);
     }
     if key.later.has_emptied {

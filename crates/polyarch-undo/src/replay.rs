@@ -17,6 +17,7 @@ use crate::entries;
 use crate::history::{self, Causality, History, ReplayError};
 use crate::key::{KeyHistory, Write, Writer};
 use crate::keyspaces::{CatalogHistory, Dropped, SelectedKeyspace};
+use crate::registers::{is_annotation, is_sweep};
 use crate::selection::{SelectedField, Selection};
 use crate::transactions::{Transactions, is_transaction};
 use crate::{mark, plan};
@@ -98,7 +99,7 @@ impl Replay {
             write_set.changes.retain(|change| !replay.history_keyspaces.contains(&change.keyspace));
             replay.notes.extend(mark::note_in(&write_set));
             let is_selected = replay.selection.has_write(write_set.dot, write_set.hlc);
-            let has_match = is_selected && replay.begin_keys(&write_set);
+            let has_match = is_selected && !is_sweep(&write_set.changes) && replay.begin_keys(&write_set);
             survey(&SurveyedWrite { write_set: &write_set, is_selected, has_match, kept_drops: &catalogs.drops });
         };
         history::read(history, &mut find).await?;
@@ -265,7 +266,7 @@ impl Replay {
     /// Adds a placeholder for each value that precedes the history, and that a write set of the history has replaced.
     fn add_unknown_values(&mut self, write_set: &WriteSet, start: &AppliedSet) {
         let mut changed = BTreeSet::<KeyName>::new();
-        for change in &write_set.changes {
+        for change in write_set.changes.iter().filter(|change| !is_annotation(&change.field)) {
             let earlier = change.supersedes.iter().filter(|dot| start.includes(**dot));
             let siblings: Vec<_> =
                 earlier.map(|dot| Sibling { dot: *dot, hlc: UNKNOWN, value: Bytes::new() }).collect();
@@ -285,7 +286,7 @@ impl Replay {
     fn apply(&mut self, mut write_set: WriteSet, seen: &AppliedSet, now_ms: u64, is_due: impl Fn(usize) -> bool) {
         self.remove_sweeps(&mut write_set, seen);
         let WriteSet { dot, hlc, changes, .. } = write_set;
-        let is_selected = self.planned.includes(dot) && self.selection.has_write(dot, hlc);
+        let is_selected = self.planned.includes(dot) && self.selection.has_write(dot, hlc) && !is_sweep(&changes);
         let is_own = self.own.contains(&dot);
         let tag = changes.iter().find_map(mark::tag_in);
         let mut keys = BTreeMap::<(KeyName, usize), Vec<Change>>::new();

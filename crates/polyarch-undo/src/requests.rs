@@ -12,6 +12,7 @@ use polyarch_redis::Invocation;
 
 use crate::cell::Form;
 use crate::key::KeyHistory;
+use crate::keyspaces::SelectedKeyspace;
 use crate::mark;
 use crate::plan::Revert;
 use crate::replay::{KeyName, Replay};
@@ -110,9 +111,11 @@ impl Requests {
 
 impl Note {
     /// Only a request with an edit gets a receipt, so a note deletes a key that does not exist.
-    pub(crate) fn new(keyspace: &str, hash: u64) -> Self {
+    pub(crate) fn new(keyspace: &SelectedKeyspace, hash: u64) -> Self {
         let key = Bytes::from_static(mark::KEY_SUFFIX);
-        let edit = Edit { keyspace: keyspace.to_owned(), key, action: Action::Delete, supersede: Supersede::Held };
+        // Without a context, a delete in `lww` would leave a marker.
+        let supersede = if keyspace.form == Form::Lww { Supersede::Nothing } else { Supersede::Held };
+        let edit = Edit { keyspace: keyspace.name.clone(), key, action: Action::Delete, supersede };
         Self { edit, hash }
     }
 
@@ -160,11 +163,21 @@ impl Commits<'_> {
         if !allows_changes {
             commit = self.with_check(commit, Check::Unchanged(context));
         }
+        // A further value of a register inherits no deadline, because it replaces no value.
+        let own_deadline_ms = match self.key.form {
+            Form::Mv => deadline_ms.or_else(|| self.key.deadline(self.now_ms)).filter(|own_ms| *own_ms != NEVER),
+            _ => None,
+        };
+        let further = edits.map(|action| self.with_deadline(self.edit(action, others.clone()), own_deadline_ms));
+        std::iter::once(self.with_deadline(commit, deadline_ms)).chain(further).collect()
+    }
+
+    fn with_deadline(&self, mut commit: Commit, deadline_ms: Option<u64>) -> Commit {
         if let Some(deadline_ms) = deadline_ms {
             let ttl_ms = (deadline_ms != NEVER).then(|| deadline_ms.saturating_sub(self.now_ms).max(1));
             commit.expiries.push(KeyExpiry { keyspace: self.keyspace.to_owned(), key: self.key.key.clone(), ttl_ms });
         }
-        std::iter::once(commit).chain(edits.map(|action| self.edit(action, others.clone()))).collect()
+        commit
     }
 
     fn edit(&self, action: Action, supersede: Supersede) -> Commit {
