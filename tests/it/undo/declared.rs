@@ -29,7 +29,7 @@ fn get(cluster: &Cluster, key: &str) -> Value {
 
 /// Writes a document, and returns the GTID.
 fn put(cluster: &Cluster, key: &str, document: &Value) -> String {
-    gtid_of(cluster.at(1, &format!("put shop {key} {document} --json")))
+    gtid_of(cluster.at(1, &format!("put shop {key} {document} --replace --json")))
 }
 
 fn add(cluster: &Cluster, server_id: u32, key: &str, amount: &str) -> String {

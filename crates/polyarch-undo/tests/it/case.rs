@@ -2,10 +2,12 @@
 //! failures in this form.
 
 use polyarch_crdt::Dot;
+use polyarch_model::cluster::level::Level;
 use polyarch_undo::KeyOutcome;
 
 use crate::rounds::Undo;
 use crate::sites::{Data, HOUR_MS, Sites};
+use crate::support::Node;
 
 /// A step of a script that writes. It runs at site 0, unless it begins with `@` and another site.
 pub(crate) struct Write<'a> {
@@ -30,6 +32,7 @@ pub(crate) fn begin_step<'a>(sites: &mut Sites, step: &'a str) -> Option<Write<'
     match step.split(' ').collect::<Vec<_>>()[..] {
         ["sync"] => sites.synchronize(),
         ["sweep"] => sites.sweep(),
+        ["upgrade"] => sites.finish_upgrade(),
         ["wait"] => sites.cluster.nodes.iter_mut().for_each(|node| node.advance(6_000)),
         ["declare", pattern, form] => sites.declare(pattern, form),
         ["send", from, to] => sites.send(from.parse().unwrap(), to.parse().unwrap()),
@@ -60,7 +63,16 @@ pub(crate) fn expect_doubt(data: Data, script: &str, if_trusted: &str) {
 
 impl Case {
     pub(crate) fn new(data: Data) -> Self {
-        Self { sites: Sites::new(data), key: format!("{}/k", data.keyspaces()[0]), bad: Vec::new(), trusts: false }
+        Self::at_level(data, Level::NEWEST)
+    }
+
+    pub(crate) fn at_level(data: Data, level: Level) -> Self {
+        let key = format!("{}/k", data.keyspaces()[0]);
+        Self { sites: Sites::new(data, level), key, bad: Vec::new(), trusts: false }
+    }
+
+    pub(crate) fn node(&self, site: usize) -> &Node {
+        &self.sites.cluster.nodes[site]
     }
 
     #[track_caller]

@@ -88,12 +88,6 @@ fn a_wrong_field_that_has_expired_does_not_stop_the_revert() {
     expect(Redis, "HSET c 1; @1 bad HSET c 2; PEXPIRE 1; bad HINCRBY a 4", "kept, uncertain: absent");
 }
 
-/// The delete of an expired key has the write set of a sweep.
-#[test]
-fn two_concurrent_sweeps_are_not_later_writes() {
-    expect(Lww, "put old; bad ttl 1ms; sync; delete; @1 delete", "reverted: old");
-}
-
 #[test]
 fn the_push_that_restores_an_expired_list_is_not_a_later_write() {
     expect(Redis, "RPUSH old; bad LSET 0 wrong; bad PEXPIRE 1", "reverted: old");

@@ -2,20 +2,21 @@
 //!
 //! The oracle is a second keyspace in the same cluster. It gets each good write at the same site and time. A good write
 //! that changes nothing is in no log, so the oracle does not get it either. Nor does it get the delete of a key that
-//! has expired at its site: that changes nothing for readers, and has the same write set as a sweep.
+//! has expired at its site, unless that leaves a marker: it changes nothing for readers, and has the write set of a sweep.
 //!
 //! `POLYARCH_SEED` selects the histories, and `POLYARCH_HISTORIES` their number in each test.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_crdt::{AppliedSet, Dot, expiry};
+use polyarch_model::cluster::level::Level;
 use polyarch_model::model::write_set::WriteSet;
 use polyarch_undo::KeyOutcome;
 
 use crate::case::begin_step;
 use crate::generator::{Generator, KEYS, Step};
 use crate::rounds::Undo;
-use crate::sites::{Data, Read, Sites};
+use crate::sites::{Data, Read, Sites, has_marker};
 
 /// A test stops at this many failures, because each is shrunk.
 const FAILURES_MAX: usize = 4;
@@ -28,6 +29,23 @@ struct Logged<'a> {
     seen: AppliedSet,
     /// Whether it only sets one field. A patch that resolves two shapes also copies or removes their other fields.
     sets_one_field: bool,
+    /// Whether it is a plain put that has left the value of another writer.
+    adds_sibling: bool,
+}
+
+/// The data of a test, and the level that decides its stored forms.
+#[derive(Clone, Copy)]
+struct Setup {
+    data: Data,
+    level: Level,
+}
+
+/// The stored forms of registers that the histories must have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum StoredForm {
+    Marker,
+    ExpiryWithLives,
+    SeveralWriters,
 }
 
 /// The result of an undo for one key.
@@ -43,16 +61,25 @@ struct Observed<'a> {
 struct Verdict {
     violations: BTreeMap<usize, String>,
     reverted: usize,
+    forms: BTreeSet<StoredForm>,
 }
 
 #[test]
 fn a_last_writer_value_equals_the_oracle_or_is_listed() {
-    check(Data::Lww, 300);
+    assert_eq!(check(Data::Lww, 300), [StoredForm::Marker, StoredForm::ExpiryWithLives].into());
 }
 
 #[test]
 fn siblings_equal_the_oracle_or_are_listed() {
-    check(Data::Mv, 300);
+    let forms = [StoredForm::Marker, StoredForm::ExpiryWithLives, StoredForm::SeveralWriters];
+    assert_eq!(check(Data::Mv, 300), forms.into());
+}
+
+#[test]
+fn a_history_of_the_previous_release_equals_the_oracle_or_is_listed() {
+    for data in [Data::Lww, Data::Mv, Data::Counter] {
+        assert_eq!(check_setup(Setup { data, level: Level::FLOOR }, 150), BTreeSet::new());
+    }
 }
 
 #[test]
@@ -80,32 +107,42 @@ fn a_redis_key_equals_the_oracle_or_is_listed() {
     check(Data::Redis, 900);
 }
 
-fn check(data: Data, histories: usize) {
+fn check(data: Data, histories: usize) -> BTreeSet<StoredForm> {
+    check_setup(Setup { data, level: Level::NEWEST }, histories)
+}
+
+/// Returns the forms that the histories have stored.
+fn check_setup(setup: Setup, histories: usize) -> BTreeSet<StoredForm> {
     let seed = variable("POLYARCH_SEED", 1);
     let histories = variable("POLYARCH_HISTORIES", histories);
     let mut generator = Generator::new(seed as u64);
     let mut failures = Vec::new();
     let mut reverted = 0;
+    let mut forms = BTreeSet::new();
     for _ in 0..histories.div_ceil(KEYS) {
-        let steps = generator.steps(data);
+        let steps = generator.steps(setup.data);
         let site = generator.below(3);
-        let verdict = run(data, &steps, site);
+        let verdict = run(setup, &steps, site);
+        forms.extend(verdict.forms);
         reverted += verdict.reverted;
         for (key, violation) in verdict.violations.into_iter().take(FAILURES_MAX - failures.len()) {
-            failures.push(shrink(data, steps.clone(), site, key, violation));
+            failures.push(shrink(setup, steps.clone(), site, key, violation));
         }
         if failures.len() == FAILURES_MAX {
             break;
         }
     }
-    assert!(failures.is_empty(), "POLYARCH_SEED={seed}\n{}", failures.join("\n"));
+    assert!(failures.is_empty(), "POLYARCH_SEED={seed}, {:?}\n{}", setup.data, failures.join("\n"));
     assert!(reverted >= histories / 10, "only {reverted} of {histories} keys are simply reverted");
+    forms
 }
 
-fn run(data: Data, steps: &[Step], site: usize) -> Verdict {
-    let mut sites = Sites::new(data);
-    let [keyspace, oracle] = data.keyspaces();
+fn run(setup: Setup, steps: &[Step], site: usize) -> Verdict {
+    let mut sites = Sites::new(setup.data, setup.level);
+    let [keyspace, oracle] = setup.data.keyspaces();
     let histories = write(&mut sites, steps);
+    let mut forms = stored_forms(&sites.cluster.nodes[0].replica.storage().write_sets());
+    forms.extend(histories.values().flatten().any(|one| one.adds_sibling).then_some(StoredForm::SeveralWriters));
     let before: Vec<Read> = histories.keys().map(|key| sites.read(0, &format!("{keyspace}/{key}"))).collect();
     let bad: Vec<Dot> = histories.values().flatten().filter(|one| one.is_bad).map(|one| one.dot).collect();
     // A doubt would hide the errors of the rules, so most runs have none.
@@ -113,7 +150,7 @@ fn run(data: Data, steps: &[Step], site: usize) -> Verdict {
     let undo = Undo::run(&mut sites.cluster.nodes[site], &bad, trusts);
     sites.synchronize();
     let repetition = Undo::plan(&sites.cluster.nodes[site], &bad, trusts);
-    let mut verdict = Verdict::default();
+    let mut verdict = Verdict { forms, ..Verdict::default() };
     for ((key, writes), before) in histories.iter().zip(before) {
         let name = key.to_string();
         let outcome = undo.outcome(&name);
@@ -124,7 +161,7 @@ fn run(data: Data, steps: &[Step], site: usize) -> Verdict {
             .outcome(&name)
             .is_some_and(|again| again.has_write() || (is_unresolved(again) && Some(again) != outcome));
         if let Some(violation) =
-            failure.or(repeats.then_some("a repetition finds more to do")).or(observed.violation(data))
+            failure.or(repeats.then_some("a repetition finds more to do")).or(observed.violation(setup))
         {
             let Observed { after, oracle, .. } = observed;
             verdict.violations.insert(*key, format!("{violation}: {outcome:?}, with {after:?} for {oracle:?}"));
@@ -142,37 +179,50 @@ fn write<'a>(sites: &mut Sites, steps: &'a [Step]) -> BTreeMap<usize, Vec<Logged
         let Some((write, key)) = begin_step(sites, &step.text).zip(step.key) else { continue };
         let seen = sites.cluster.nodes[write.site].applied();
         let name = format!("{keyspace}/{key}");
-        let is_sweep = matches!(write.operation, "delete" | "DEL") && sites.is_absent(write.site, &name);
+        let is_delete = write.operation.ends_with("delete") || write.operation == "DEL";
+        let deletes_absent = is_delete && sites.is_absent(write.site, &name);
         let Some(dot) = sites.write(write.site, &name, write.operation) else { continue };
+        let is_sweep = deletes_absent && !has_marker(&sites.last_write(write.site));
+        let is_plain_put = sites.data == Data::Mv && write.operation.starts_with("put");
+        let adds_sibling = is_plain_put && sites.read(write.site, &name).value.contains(' ');
         let mut sets_one_field = has_set_one_field(sites, write.site);
         if !write.is_bad && !is_sweep {
             sites.write(write.site, &format!("{oracle}/{key}"), write.operation);
             sets_one_field &= has_set_one_field(sites, write.site);
         }
         let operation = if is_sweep { "sweep" } else { write.operation };
-        histories.entry(key).or_default().push(Logged { operation, is_bad: write.is_bad, dot, seen, sets_one_field });
+        let logged = Logged { operation, is_bad: write.is_bad, dot, seen, sets_one_field, adds_sibling };
+        histories.entry(key).or_default().push(logged);
     }
     sites.advance();
     sites.synchronize();
     histories
 }
 
+fn stored_forms(log: &[WriteSet]) -> BTreeSet<StoredForm> {
+    let changes = log.iter().flat_map(|write_set| &write_set.changes);
+    let mut expiries = changes.filter(|one| one.field.as_str() == expiry::FIELD).filter_map(|one| one.effect.value());
+    let mut forms = BTreeSet::new();
+    forms.extend(log.iter().any(has_marker).then_some(StoredForm::Marker));
+    forms.extend(expiries.any(|stored| stored.starts_with(&[2])).then_some(StoredForm::ExpiryWithLives));
+    forms
+}
+
 /// [`Logged::sets_one_field`] of a site's last write.
 fn has_set_one_field(sites: &Sites, site: usize) -> bool {
-    let log = sites.cluster.nodes[site].replica.storage().log_bytes();
-    let changes = WriteSet::decode(log.last().unwrap()).unwrap().changes;
+    let changes = sites.last_write(site).changes;
     let puts: Vec<_> = changes.iter().filter(|change| change.effect.value().is_some()).map(|put| &put.field).collect();
     let [put] = puts[..] else { return false };
     changes.iter().all(|one| one.field == *put || one.field.is_below(put) || put.is_below(&one.field))
 }
 
 impl Observed<'_> {
-    fn violation(&self, data: Data) -> Option<&'static str> {
+    fn violation(&self, setup: Setup) -> Option<&'static str> {
         let is_listed = self.outcome.is_some_and(|outcome| *outcome != KeyOutcome::Reverted);
         if !is_listed {
             return (self.after != self.oracle).then_some("it differs, and is not listed");
         }
-        if self.ends_with_replacement(data) && self.after != self.oracle {
+        if self.ends_with_replacement(setup) && self.after != self.oracle {
             return Some("the last write does not stay");
         }
         let [before, after, oracle] = [&self.before, &self.after, &self.oracle].map(|read| values(&read.value));
@@ -183,7 +233,7 @@ impl Observed<'_> {
             let is_sequential = self.writes.windows(2).all(|pair| pair[1].seen.includes(pair[0].dot));
             return (self.is_plain() && is_sequential).then_some("it is unresolved needlessly");
         }
-        if data == Data::Doc && self.only_sets_fields_later() && self.after != self.oracle {
+        if setup.data == Data::Doc && self.only_sets_fields_later() && self.after != self.oracle {
             return Some("later fields are merged wrongly");
         }
         self.is_plain().then_some("it is listed needlessly")
@@ -200,17 +250,23 @@ impl Observed<'_> {
     }
 
     /// Whether the last write is good, has seen all others, and replaces the whole key.
-    fn ends_with_replacement(&self, data: Data) -> bool {
+    fn ends_with_replacement(&self, Setup { data, level }: Setup) -> bool {
         let (last, earlier) = self.writes.split_last().unwrap();
         let replaces = match last.operation.split(' ').next() {
+            // They concern only the values of their writer.
+            Some("put" | "delete") if data == Data::Mv && level == Level::NEWEST => false,
             Some("put") => !matches!(data, Data::Doc | Data::Declared),
-            verb => matches!(verb, Some("delete" | "DEL" | "SET")),
+            verb => matches!(verb, Some("delete" | "save" | "seen" | "replace" | "DEL" | "SET")),
         };
         replaces && !last.is_bad && earlier.iter().all(|one| last.seen.includes(one.dot))
     }
 
-    /// Whether the good writes are in one order, and all precede the bad ones.
+    /// Whether the good writes are in one order, and all precede the bad ones. They leave the key with one deadline.
     fn is_plain(&self) -> bool {
+        let has_deadline = self.writes.iter().any(|write| !write.is_bad && write.operation.contains("ttl"));
+        if has_deadline && self.writes.iter().any(|write| !write.is_bad && write.adds_sibling) {
+            return false;
+        }
         let mut good = BTreeSet::new();
         for write in self.writes {
             if write.operation.starts_with("blind") || !good.iter().all(|dot| write.seen.includes(*dot)) {
@@ -232,11 +288,11 @@ fn values(text: &str) -> BTreeSet<&str> {
 }
 
 /// The script of one key, without the steps that do not matter to its failure.
-fn shrink(data: Data, mut steps: Vec<Step>, site: usize, key: usize, mut violation: String) -> String {
+fn shrink(setup: Setup, mut steps: Vec<Step>, site: usize, key: usize, mut violation: String) -> String {
     steps.retain(|step| step.key.is_none_or(|own| own == key));
     for index in (0..steps.len()).rev() {
         let step = steps.remove(index);
-        match run(data, &steps, site).violations.remove(&key) {
+        match run(setup, &steps, site).violations.remove(&key) {
             Some(remaining) => violation = remaining,
             None => steps.insert(index, step),
         }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_crdt::document::{self, Directive, FieldEdit, sums};
 use polyarch_crdt::expiry::{self, NEVER};
-use polyarch_crdt::{CausalContext, ContextSource, Dot, FieldPath, Record, SealedContext, lww};
+use polyarch_crdt::register::{Kind, Register};
+use polyarch_crdt::{ContextSource, Dot, FieldPath, Record, SealedContext};
 use polyarch_lua::Interpreter;
 use polyarch_model::api::admin::Command;
 use polyarch_model::api::commit::Commit;
@@ -16,12 +17,13 @@ use polyarch_model::api::edit::Action;
 use polyarch_model::api::redis::{Commands, DatabaseId, Mode, Replies};
 use polyarch_model::api::{Response, Supersede};
 use polyarch_model::cluster::catalog::{FieldRule, KeyspaceKind};
+use polyarch_model::cluster::level::Level;
 use polyarch_model::model::write_set::WriteSet;
 use polyarch_protocol::{Input, Work};
 use polyarch_redis::{Invocation, Value as Reply};
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Node, commit_of, split, with_ttl};
+use crate::support::{self, Cluster, Node, commit_of, split, with_ttl};
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 const FORMS: [(&str, &str); 5] =
@@ -86,8 +88,17 @@ impl Data {
 }
 
 impl Sites {
-    pub(crate) fn new(data: Data) -> Self {
-        let mut cluster = Cluster::connected(3);
+    /// At [`Level::FLOOR`], the sites write the stored forms of the previous release.
+    pub(crate) fn new(data: Data, level: Level) -> Self {
+        let mut cluster = Cluster::over((1..=3).map(Node::new).collect());
+        cluster.nodes[0].handle(Input::Found(support::key(), level));
+        cluster.nodes[0].settle();
+        cluster.link(0, 1);
+        cluster.link(0, 2);
+        cluster.run_ms(2_000);
+        cluster.unlink_all();
+        cluster.heal();
+        cluster.settle();
         for name in data.keyspaces() {
             data.create(&mut cluster.nodes[0], name);
         }
@@ -99,6 +110,13 @@ impl Sites {
         let mut sites = Self { cluster, data };
         sites.synchronize();
         sites
+    }
+
+    pub(crate) fn finish_upgrade(&mut self) {
+        self.cluster.nodes[0].handle(Input::RaiseLevel(Level::NEWEST));
+        self.cluster.nodes[0].settle();
+        self.synchronize();
+        assert!(self.cluster.nodes.iter().all(|node| node.replica.catalog().schema().is_upgrade_finished()));
     }
 
     pub(crate) fn declare(&mut self, pattern: &str, form: &str) {
@@ -150,7 +168,15 @@ impl Sites {
             return convert(node, key);
         }
         let commit = native(node, key, &operation.split(' ').collect::<Vec<_>>())?;
-        node.commit(commit).ok()?.dot
+        let applied = node.applied();
+        let written = node.commit(commit).ok()?;
+        // The response to the delete of an absent key does not name its marker.
+        let last = self.last_write(site);
+        written.dot.or((!applied.includes(last.dot) && has_marker(&last)).then_some(last.dot))
+    }
+
+    pub(crate) fn last_write(&self, site: usize) -> WriteSet {
+        WriteSet::decode(self.cluster.nodes[site].replica.storage().log_bytes().last().unwrap()).unwrap()
     }
 
     /// Whether a key has no value, not even a remnant.
@@ -167,17 +193,20 @@ impl Sites {
             return read_redis(node, key);
         }
         let record = node.record(key);
-        let visible = record.visible(node.now.wall_ms);
-        let siblings = visible.siblings(&FieldPath::opaque());
-        let value = match self.data {
-            Data::Lww => sorted(lww(siblings).map(|latest| &latest.value)),
-            Data::Mv => sorted(siblings.iter().map(|one| &one.value)),
-            Data::Doc | Data::Declared => read_document(node, key),
-            _ => node.shown(key).join(" "),
+        let now_ms = node.now.wall_ms;
+        let (value, deadline_ms) = match self.data {
+            Data::Lww => read_register(&record, Kind::Lww, now_ms),
+            Data::Mv => read_register(&record, Kind::Mv, now_ms),
+            Data::Doc | Data::Declared => (read_document(node, key), expiry::deadline(&record, now_ms)),
+            _ => (node.shown(key).join(" "), None),
         };
-        let deadline_ms = expiry::deadline(&record, node.now.wall_ms).filter(|ms| *ms != NEVER && !value.is_empty());
+        let deadline_ms = deadline_ms.filter(|ms| *ms != NEVER && !value.is_empty());
         Read { value, deadline_ms }
     }
+}
+
+pub(crate) fn has_marker(write_set: &WriteSet) -> bool {
+    write_set.changes.iter().any(|change| change.is_delete() && change.effect.value().is_some())
 }
 
 /// The context that a node returns with a read.
@@ -187,8 +216,10 @@ pub(crate) fn context(node: &mut Node, key: &str) -> SealedContext {
     let expiry_dots = &stored.expiry_dots();
     let catalog = node.replica.catalog();
     let (id, definition) = catalog.keyspace(split(key).0).unwrap();
-    if definition.kind != KeyspaceKind::Doc {
-        return node.seal(key, &CausalContext::of(record).with_expiries(expiry_dots));
+    if let Some(kind) = definition.kind.of_register() {
+        let register = Register::at(&stored, node.now.wall_ms);
+        let is_upgraded = catalog.schema().is_upgrade_finished();
+        return node.seal(key, &if is_upgraded { register.full_context(kind) } else { register.context() });
     }
     let declarations = catalog.declarations(id);
     let split = &declarations.required.split(record);
@@ -222,15 +253,17 @@ fn native(node: &mut Node, key: &str, words: &[&str]) -> Option<Commit> {
         [] => return Some(Commit::default()),
         ["persist"] => return Some(with_ttl(Commit::default(), key, None)),
         [ref write @ .., "ttl", ttl] => return Some(with_ttl(native(node, key, write)?, key, Some(milliseconds(ttl)))),
-        ["blind", ref write @ ..] => {
-            let mut commit = native(node, key, write)?;
-            commit.edits[0].supersede = Supersede::Nothing;
-            return Some(commit);
+        ["blind", ref write @ ..] => return Some(superseding(native(node, key, write)?, Supersede::Nothing)),
+        ["replace", ref write @ ..] => return Some(superseding(native(node, key, write)?, Supersede::all())),
+        ["seen", ref write @ ..] => {
+            return Some(superseding(native(node, key, write)?, Supersede::Shown(context(node, key))));
         }
-        ["save", document] => {
-            let mut commit = commit_of(key, Action::Put(bytes(document)));
-            commit.edits[0].supersede = Supersede::Shown(context(node, key));
-            return Some(commit);
+        ["save", value] => return native(node, key, &["seen", "put", value]),
+        // It keeps the deadline.
+        ["update", value] => return native(node, key, &["seen", "set", FieldPath::opaque().as_str(), value]),
+        // A plain put of a document is rejected if it would discard a conflict, or the changes of a sum.
+        ["put", document] if is_document(node, key) => {
+            return Some(superseding(commit_of(key, Action::Put(bytes(document))), Supersede::all()));
         }
         [verb @ ("push" | "prepend" | "pull"), array, item] => return edit_array(node, key, verb, array, item),
         ["put", value] => Action::Put(bytes(value)),
@@ -246,6 +279,15 @@ fn native(node: &mut Node, key: &str, words: &[&str]) -> Option<Commit> {
     Some(commit_of(key, action))
 }
 
+fn superseding(mut commit: Commit, supersede: Supersede) -> Commit {
+    commit.edits[0].supersede = supersede;
+    commit
+}
+
+fn is_document(node: &Node, key: &str) -> bool {
+    node.replica.catalog().keyspace(split(key).0).unwrap().1.kind == KeyspaceKind::Doc
+}
+
 /// Reads a document, changes one of its arrays, and saves it with the context. `pull` also accepts the id of an item.
 fn edit_array(node: &mut Node, key: &str, verb: &str, array: &str, item: &str) -> Option<Commit> {
     let mut document = shown(&kept(node, key))?;
@@ -257,9 +299,7 @@ fn edit_array(node: &mut Node, key: &str, verb: &str, array: &str, item: &str) -
         _ => _ = items.remove(items.iter().position(|one| *one == item || one["id"] == item)?),
     }
     document[array] = json!(items);
-    let mut commit = commit_of(key, Action::Put(document::text(&document)));
-    commit.edits[0].supersede = Supersede::Shown(context(node, key));
-    Some(commit)
+    Some(superseding(commit_of(key, Action::Put(document::text(&document))), Supersede::Shown(context(node, key))))
 }
 
 fn convert(node: &mut Node, key: &str) -> Option<Dot> {
@@ -288,6 +328,11 @@ fn kept(node: &mut Node, key: &str) -> Record {
 
 fn shown(record: &Record) -> Option<Value> {
     document::show(record, |_, siblings| document::latest(siblings)).map(|shown| shown.value)
+}
+
+fn read_register(record: &Record, kind: Kind, now_ms: u64) -> (String, Option<u64>) {
+    let register = Register::at(record, now_ms);
+    (sorted(register.shown(kind).map(|one| &one.value)), register.deadline_ms(kind))
 }
 
 fn read_document(node: &mut Node, key: &str) -> String {
