@@ -305,11 +305,12 @@ fn concurrent_puts_of_a_counter_do_not_add_up(sites: &Sites) {
 
 fn an_update_keeps_the_deadline_and_is_rejected_in_lww(sites: &Sites) {
     let api = sites.admin(1);
+    let updating = api.with("Polyarch-Update", "true");
     let update = |keyspace: &str, context: &Value| {
         let edit = json!({
-            "keyspace": keyspace, "key": "updated", "value": "new", "context": context, "keep_ttl": true, "update": true,
+            "keyspace": keyspace, "key": "updated", "value": "new", "context": context, "keep_ttl": true,
         });
-        api.post("/batch", json!({"edits": [edit]}))
+        updating.post("/batch", json!({"edits": [edit]}))
     };
     let path = "/keyspaces/mv/keys/updated";
     api.put(&format!("{path}?ttl=3600"), "old").ok();
@@ -325,8 +326,8 @@ fn an_update_keeps_the_deadline_and_is_rejected_in_lww(sites: &Sites) {
     api.put(path, "old").ok();
     let replies = [
         update("lww", &api.get(path).ok()["context"]),
-        api.put(&format!("{path}?update"), "new"),
-        api.with("If-Match", "*").put(&format!("{path}?update&local"), "new"),
+        updating.put(path, "new"),
+        updating.with("If-Match", "*").put(&format!("{path}?local"), "new"),
     ];
     for reply in replies {
         assert!(reply.text().contains("an update would never see"), "{}", reply.text());

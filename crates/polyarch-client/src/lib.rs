@@ -176,7 +176,7 @@ pub use polyarch_model::api::controls::{
     Controls, EntryKind, Guard, GuardViolation, HistoryEntry, HistorySetting, LargeValue, PathChange,
 };
 pub use polyarch_model::api::disk::{DiskView, ShortHistory};
-pub use polyarch_model::api::documents::{DeleteView, OpenConflict};
+pub use polyarch_model::api::documents::{DeleteView, OpenConflict, RecordRead};
 pub use polyarch_model::api::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_model::api::health::{
     ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,
@@ -198,7 +198,7 @@ pub use polyarch_model::api::state::{StateCursor, StatePosition};
 pub use polyarch_model::api::survey::{Survey, SurveyPage, SurveySubject};
 pub use polyarch_model::api::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
 pub use polyarch_model::api::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
-pub use polyarch_model::api::watch::{Cursor, KeyChange, Operation, WriteEvent};
+pub use polyarch_model::api::watch::{Current, CurrentRecord, Cursor, KeyChange, Operation, WriteEvent};
 pub use polyarch_model::api::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
     RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,

@@ -264,14 +264,6 @@ pub enum ContextError {
         /// The version found.
         version: u8,
     },
-    /// More dots than a context may name.
-    #[error("this context lists {len} siblings, the limit is {max}")]
-    TooManyDots {
-        /// The number of dots.
-        len: usize,
-        /// The limit.
-        max: usize,
-    },
 }
 
 impl SealedContext {
@@ -290,11 +282,11 @@ impl SealedContext {
         &self.0
     }
 
-    /// Opens a context of at most `dots_max` dots that one of `keys` sealed for `scope`.
+    /// Opens a context that one of `keys` sealed for `scope`.
     ///
     /// # Errors
     /// If the context was not issued for this scope, or its key or version is unknown.
-    pub fn open(&self, keys: &ClusterKeys, scope: &[&[u8]], dots_max: usize) -> Result<CausalContext, ContextError> {
+    pub fn open(&self, keys: &ClusterKeys, scope: &[&[u8]]) -> Result<CausalContext, ContextError> {
         let version = *self.0.first().ok_or(ContextError::NotIssued)?;
         if !matches!(version, DOTS | DOCUMENT | RENEWED | STRUCTURED | REGISTER) {
             return Err(ContextError::UnknownVersion { version });
@@ -324,13 +316,9 @@ impl SealedContext {
                 .ok()
                 .and_then(|(compact, rest)| Some((compact.expand()?, rest))),
         };
-        let context = match opened {
-            Some((context, [])) => context,
-            _ => return Err(ContextError::NotIssued),
-        };
-        match context.len() {
-            len if len > dots_max => Err(ContextError::TooManyDots { len, max: dots_max }),
-            _ => Ok(context),
+        match opened {
+            Some((context, [])) => Ok(context),
+            _ => Err(ContextError::NotIssued),
         }
     }
 }

@@ -27,13 +27,13 @@ pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
 /// The query parameter that accompanies those two.
 pub(crate) const LOCAL: &str = "local";
 /// The query parameter of a write whose value was computed from a read.
-pub(crate) const UPDATE: &str = "update";
+pub(crate) const UPDATE: &str = "Polyarch-Update";
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 pub(crate) const TIMEOUT_MS_MAX: u32 = 60_000;
 
 /// A route that changes something must not ignore these.
-const WRITE_HEADERS: [&str; 7] =
-    [CONCERN, IDEMPOTENCY, DECIDING_MEMBER, FIRST_ATTEMPT, CONTEXT, IF_MATCH, IF_NONE_MATCH];
+const WRITE_HEADERS: [&str; 8] =
+    [CONCERN, IDEMPOTENCY, DECIDING_MEMBER, FIRST_ATTEMPT, UPDATE, CONTEXT, IF_MATCH, IF_NONE_MATCH];
 
 /// The document without its routes.
 #[derive(utoipa::OpenApi)]
@@ -163,7 +163,7 @@ fn complete(path: &str, operation: &mut Value) {
     let headers: &[&str] = match operation["operationId"].as_str().unwrap_or_default() {
         "put_key" | "patch_key" | "delete_key" | "edit_key" => &WRITE_HEADERS,
         "get_key" => &[IF_NONE_MATCH],
-        "write_batch" => &[CONCERN, IDEMPOTENCY, DECIDING_MEMBER, FIRST_ATTEMPT],
+        "write_batch" => &[CONCERN, IDEMPOTENCY, DECIDING_MEMBER, FIRST_ATTEMPT, UPDATE],
         "next_ids" => &[CONCERN],
         _ => &[],
     };
@@ -176,12 +176,7 @@ fn complete(path: &str, operation: &mut Value) {
                            owned. It then holds on this node only.";
         json!({"name": LOCAL, "in": "query", "description": description, "schema": {"type": "boolean"}})
     });
-    let update = headers.contains(&CONTEXT).then(|| {
-        let description = "The write was computed from a read of the key. An `lww` keyspace rejects it, unless the \
-                           keyspace is certified, or the key is owned and the write has a condition.";
-        json!({"name": UPDATE, "in": "query", "description": description, "schema": {"type": "boolean"}})
-    });
-    let own = own.chain(local).chain(update);
+    let own = own.chain(local);
     // The other routes accept it too, so that a client can send it with every request.
     let home = headers.contains(&IDEMPOTENCY).then_some(&HOME);
     let headers = headers.iter().chain(home).chain(&[TOKEN, TIMEOUT, PLACEMENT]).map(|name| parameter(name, "header"));
@@ -228,6 +223,10 @@ fn parameter(name: &str, place: &str) -> Value {
             "The `Polyarch-Server-Id` of the first node that the client reached. With the login, it identifies the writer, \
              whose put without a context replaces only its own earlier ones in an `mv` keyspace. Default: this node."
         }
+        UPDATE => {
+            "The write was computed from a read of its keys. An `lww` keyspace rejects it, unless the keyspace is \
+             certified, or the key is owned and the write has a condition."
+        }
         CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
         IDEMPOTENCY => "A UUIDv7. The write takes effect once, however often it is sent within 10 minutes.",
         DECIDING_MEMBER => {
@@ -247,7 +246,7 @@ fn parameter(name: &str, place: &str) -> Value {
         TIMEOUT => json!({"type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT}),
         CONCERN => json!({"type": "string", "pattern": "^([1-9][0-9]*|majority|all)$"}),
         PLACEMENT => json!({"type": "string", "pattern": "^[a-z0-9][a-z0-9-]{0,62}$"}),
-        FIRST_ATTEMPT => json!({"type": "boolean"}),
+        FIRST_ATTEMPT | UPDATE => json!({"type": "boolean"}),
         IDEMPOTENCY => json!({"type": "string", "format": "uuid"}),
         _ => json!({"type": "string"}),
     };

@@ -219,7 +219,8 @@ impl<'r> Register<'r> {
     pub fn full_context(&self, kind: Kind) -> CausalContext {
         let winner = self.winner().filter(|_| kind == Kind::Lww);
         let latest = winner.map(|winner| (winner.hlc, winner.dot));
-        let deadline_ms = self.deadline_ms(kind).filter(|deadline_ms| *deadline_ms != NEVER);
+        let deadline_ms = if self.record.has_expiry() { self.deadline_ms(kind) } else { None };
+        let deadline_ms = deadline_ms.filter(|deadline_ms| *deadline_ms != NEVER);
         self.context().with_register(RegisterRead { latest, deadline_ms })
     }
 }

@@ -227,7 +227,8 @@ impl<'r> Register<'r> {
                 let deadline_ms = context.register().deadline_ms.unwrap_or(NEVER);
                 // The deadline of a replaced value can have changed since the read.
                 let is_replaced_here = !context.is_empty() && !is_ahead;
-                let has_ended = is_replaced_here && (self.is_absent() || deadline_ms != NEVER);
+                let has_expired = self.entries.iter().any(|entry| entry.has_expired() && has(replaced, entry.dot()));
+                let has_ended = is_replaced_here && (self.is_absent() || has_expired || deadline_ms != NEVER);
                 if has_ended || deadline_ms <= self.now_ms {
                     return Err(Outdated);
                 }

@@ -11,7 +11,6 @@ use serde::Serialize;
 use crate::support::{KEYS, SmallHistory, cases, dot, small_history};
 
 const SCOPE: [&[u8]; 3] = [b"cluster", b"keyspace", b"key"];
-const DOTS_MAX: usize = 64;
 
 fn key(id: u32, secret: u8) -> ClusterKey {
     ClusterKey { id, secret: [secret; 32] }
@@ -33,7 +32,7 @@ fn length(claimed: u64) -> Vec<u8> {
 }
 
 fn opened(bytes: &[u8], scope: &[&[u8]]) -> Result<CausalContext, ContextError> {
-    SealedContext::from_bytes(bytes.to_vec()).open(&keys(&[key(1, 1)]), scope, DOTS_MAX)
+    SealedContext::from_bytes(bytes.to_vec()).open(&keys(&[key(1, 1)]), scope)
 }
 
 /// A context that a read returned in some history.
@@ -107,14 +106,6 @@ proptest! {
     #[test]
     fn unsealed_bytes_are_not_a_context(bytes in bytes()) {
         prop_assert!(opened(&bytes, &SCOPE).is_err());
-    }
-
-    #[test]
-    fn a_context_may_name_as_many_dots_as_the_limit_and_no_more(context in context(), dots_max in 0..4_usize) {
-        let sealed = context.seal(&key(1, 1), &SCOPE);
-        let len = context.len();
-        let expected = if len > dots_max { Err(ContextError::TooManyDots { len, max: dots_max }) } else { Ok(context) };
-        prop_assert_eq!(sealed.open(&keys(&[key(1, 1)]), &SCOPE, dots_max), expected);
     }
 
     #[test]
@@ -259,7 +250,7 @@ fn a_context_of_another_key_keyspace_or_cluster_is_rejected() {
 fn a_context_of_another_cluster_key_is_rejected() {
     let context = CausalContext::empty();
     let sealed = context.seal(&key(1, 1), &SCOPE);
-    let open_with = |of: &[ClusterKey]| sealed.open(&keys(of), &SCOPE, DOTS_MAX);
+    let open_with = |of: &[ClusterKey]| sealed.open(&keys(of), &SCOPE);
     assert_eq!(open_with(&[]), Err(ContextError::UnknownKey { key_id: 1 }));
     assert_eq!(open_with(&[key(2, 1)]), Err(ContextError::UnknownKey { key_id: 1 }));
     assert_eq!(open_with(&[key(1, 9)]), Err(ContextError::NotIssued), "the same id, another secret");

@@ -198,7 +198,7 @@ async fn read_keys(call: Call) -> Reply {
     let places = input.keys.into_iter().map(KeyInput::parse).collect::<Result<Vec<_>, _>>()?;
     let form = Form::of(&call)?;
     let mut items = Items::default();
-    let mut budget = Budget(READ_BYTES_MAX);
+    let mut budget = Budget::of(&places);
     for (place, read) in places.iter().zip(get_stable(&call, &places, input.stale).await?) {
         let explanation = if input.explain { Some(explain(&call, place).await?) } else { None };
         for field in explanation.iter().flat_map(|all| &all.fields) {
@@ -226,7 +226,7 @@ async fn get_stable(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Resu
 
 async fn get_all(call: &Call, places: &[KeyspaceKey], mut is_stale: bool) -> Result<Vec<RecordRead>, Problem> {
     let connector = call.connector();
-    let (mut views, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
+    let (mut views, mut budget) = (Vec::new(), Budget::of(places));
     for place in places {
         let was_certified = connector.is_certified(&place.keyspace);
         let read = get(call, place, is_stale).await?;
@@ -246,6 +246,11 @@ async fn get_all(call: &Call, places: &[KeyspaceKey], mut is_stale: bool) -> Res
 struct Budget(usize);
 
 impl Budget {
+    /// A single key is always readable.
+    fn of(places: &[KeyspaceKey]) -> Self {
+        Self(if places.len() == 1 { usize::MAX } else { READ_BYTES_MAX })
+    }
+
     fn spend(&mut self, siblings: &[SiblingView], other_bytes: usize) -> Result<(), Problem> {
         let bytes: usize = siblings.iter().map(|sibling| size_of::<SiblingObject>() + sibling.value.len()).sum();
         let exceeded = || Problem::too_large(format!("the values exceed {READ_BYTES_MAX} bytes; read fewer keys"));

@@ -98,10 +98,6 @@ with_value_actions! {
         /// a context, the status is 412 if the `lww` or `mv` key was deleted or has expired since the read.
         #[serde(default)]
         keep_ttl: bool,
-        /// The change was computed from a read of the key. The whole request is then rejected if it changes a key of an
-        /// `lww` keyspace, unless the keyspace is certified, or the key is owned and has a condition.
-        #[serde(default)]
-        update: bool,
         /// Adds this number to a counter.
         increment: Option<i64>,
         /// Adds elements to a set.
@@ -147,7 +143,6 @@ impl EditInput {
         for action in actions {
             commit.edits.push(edit(place, action, self.context.as_deref().or(context))?);
         }
-        commit.is_update |= self.update;
         commit.expiries.extend(has_lifetime.then(|| expiry(place, self.ttl.map(NonZeroU32::get))));
         Ok(())
     }
@@ -263,8 +258,7 @@ fn check_repeatable(call: &Call, commit: &Commit) -> Result<(), Problem> {
 }
 
 /// Commits under the request's conditional headers. The key's owner or the leader decides them, or else this node.
-async fn write_key(call: &Call, place: KeyspaceKey, mut commit: Commit) -> Reply {
-    commit.is_update |= call.flag(UPDATE)?;
+async fn write_key(call: &Call, place: KeyspaceKey, commit: Commit) -> Reply {
     match (call.header(IF_MATCH)?, call.header(IF_NONE_MATCH)?) {
         (None, None) => write(call, request(commit)).await,
         (None, Some("*")) => write(call, conditional(call, commit, place, Check::Absent)?).await,
@@ -323,6 +317,7 @@ fn new_commit(call: &Call) -> Result<Commit, Problem> {
     let mut commit = Commit::default();
     (commit.concern, commit.timeout_ms) = (concern(call)?, call.timeout_ms);
     commit.idempotency = idempotency::of(call)?;
+    commit.is_update = call.header(UPDATE)?.map_or(Ok(false), |text| parse(UPDATE, text.as_bytes()))?;
     Ok(commit)
 }
 

@@ -31,6 +31,7 @@ pub struct Schema {
     /// The write sets that created a keyspace concurrently with its renaming, with the name that each gave it.
     pub(super) renamed_creations: BTreeMap<Dot, (KeyspaceId, String)>,
     pub(super) expiring: BTreeSet<KeyspaceId>,
+    pub(super) marked: BTreeSet<KeyspaceId>,
     pub(super) absent: BTreeMap<u32, Dot>,
     pub(super) quiesces: BTreeMap<Dot, Quiesce>,
     pub(super) revoked: BTreeMap<[u8; 32], Revocation>,
@@ -68,9 +69,19 @@ impl Schema {
         &self.renamed_creations
     }
 
-    /// The keyspaces in which a key was ever given a deadline, a marker, a mark or a position, and all `redis` keyspaces.
+    /// The keyspaces in which a key was ever given a deadline, a mark or a position, and all `redis` keyspaces.
     pub fn expiring(&self) -> &BTreeSet<KeyspaceId> {
         &self.expiring
+    }
+
+    /// The keyspaces in which a delete has ever left a marker.
+    pub fn marked(&self) -> &BTreeSet<KeyspaceId> {
+        &self.marked
+    }
+
+    /// The keyspaces that the sweeper scans, in order.
+    pub fn swept(&self) -> impl Iterator<Item = KeyspaceId> {
+        self.expiring.union(&self.marked).copied()
     }
 
     /// The members whose long absence the sweeper has recorded, each with the write set of that record.
@@ -118,6 +129,11 @@ pub fn dropped_key(id: KeyspaceId) -> Bytes {
 /// The key of the record that makes the sweeper scan a keyspace for expired values.
 pub fn expiring_key(id: KeyspaceId) -> Bytes {
     format!("expiring/{id}").into()
+}
+
+/// The key of the record that makes the sweeper scan a keyspace for markers.
+pub fn marked_key(id: KeyspaceId) -> Bytes {
+    format!("marked/{id}").into()
 }
 
 /// The key of the record of a member's long absence.

@@ -47,7 +47,7 @@ pub(crate) fn adds_to_sum(reads: &Reads, edit: &Edit) -> Option<bool> {
     }
     let cluster_id = reads.cluster_id.to_bytes();
     let key = RecordKey::new(found.keyspace, &edit.key);
-    let context = context.open(found.catalog.cluster_keys(), &context_scope(&cluster_id, &key), usize::MAX).ok()?;
+    let context = context.open(found.catalog.cluster_keys(), &context_scope(&cluster_id, &key)).ok()?;
     let record =
         reads.view.records.get(&key).map_or_else(|_| Record::default().into(), |held| reads.view.visible(held));
     // A node that has applied nothing rejects no edit of a deleted object, which the owner may not have deleted.

@@ -49,7 +49,11 @@ fn after_the_grace_period_only_the_keys_that_the_member_can_have_are_kept() {
         create_and_delete(&mut cluster, "l/new");
         cluster.commit(1, with_ttl(put_of("l/expired", "v"), "l/expired", Some(100))).unwrap();
         cluster.live_ms(SWEEP_MS);
-        assert_eq!(["l/old", "l/new", "l/expired"].map(|key| is_stored(&mut cluster, key)), [true, false, false], "{round}");
+        assert_eq!(
+            ["l/old", "l/new", "l/expired"].map(|key| is_stored(&mut cluster, key)),
+            [true, false, false],
+            "{round}"
+        );
         // A new sweeper needs no second period.
         cluster.crash(0);
         cluster.live_ms(SWEEP_MS);

@@ -28,8 +28,11 @@ fn listed(node: &mut Node, key: &str) -> Vec<String> {
     let open = node.record(key).contenders(node.now.wall_ms).into_owned();
     let settled = settled_in_log_of(node);
     let settled = settled.iter().filter(|entry| entry.key == place).flat_map(|entry| entry.fields());
-    let conflicts = settled.map(|(_, values)| values).chain(open.contested().map(|field| field.siblings().iter().collect()));
-    let text = |value: &[u8]| if is_marker(value) { "deleted".to_owned() } else { String::from_utf8_lossy(value).into_owned() };
+    let conflicts =
+        settled.map(|(_, values)| values).chain(open.contested().map(|field| field.siblings().iter().collect()));
+    let text = |value: &[u8]| {
+        if is_marker(value) { "deleted".to_owned() } else { String::from_utf8_lossy(value).into_owned() }
+    };
     let mut values: Vec<String> = conflicts.flatten().map(|sibling| text(&sibling.value)).collect();
     values.sort();
     values
@@ -299,7 +302,10 @@ fn an_update_in_lww_is_rejected() {
     for (key, is_rejected) in [("l/k", true), ("m/k", false)] {
         let mut commit = update_of(key, "v", Supersede::Nothing);
         commit.is_update = true;
-        assert_eq!(matches!(node.commit(commit), Err(Refusal::Context(SupersedeError::UpdateInLww { .. }))), is_rejected);
+        assert_eq!(
+            matches!(node.commit(commit), Err(Refusal::Context(SupersedeError::UpdateInLww { .. }))),
+            is_rejected
+        );
     }
 }
 

@@ -1,10 +1,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::register::Register;
 use polyarch_crdt::{
     AppliedSet, CausalContext, ClusterKey, Dot, FieldPath, Hlc, Origin, Record, SealedContext, counter, document,
 };
-use polyarch_crdt::register::Register;
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::event::Event;
 use polyarch_model::api::{Refusal, Response, Supersede, Written};
@@ -415,7 +415,8 @@ impl Node {
     /// The context that a read of the key returns now.
     pub(crate) fn context(&mut self, key: &str) -> SealedContext {
         let record = self.record(key);
-        let kind = self.replica.catalog().keyspace(split(key).0).and_then(|(_, definition)| definition.kind.of_register());
+        let kind =
+            self.replica.catalog().keyspace(split(key).0).and_then(|(_, definition)| definition.kind.of_register());
         match kind {
             Some(kind) => self.seal(key, &Register::at(&record, self.now.wall_ms).full_context(kind)),
             None => self.seal(key, &CausalContext::of(&record)),

@@ -7,7 +7,6 @@ use polyarch_store::state::Checkpoint;
 use crate::script::Script;
 
 const SCOPE: [&[u8]; 2] = [b"cluster", b"key"];
-const DOTS_MAX: usize = 64;
 
 /// An input is a client's context or token, or a checkpoint from a disk. A decoded value survives encoding and decoding
 /// again. A context is accepted only if it was sealed for exactly that key.
@@ -33,7 +32,7 @@ fn keys() -> (ClusterKeys, ClusterKey) {
 fn unsealed(bytes: &[u8]) {
     let (keys, _) = keys();
     let shown = SealedContext::from_bytes(bytes.to_vec());
-    let refusal = shown.open(&keys, &SCOPE, DOTS_MAX).expect_err("nobody sealed it");
+    let refusal = shown.open(&keys, &SCOPE).expect_err("nobody sealed it");
     match (refusal, bytes) {
         (ContextError::UnknownVersion { version }, [first, ..]) => {
             assert!(version == *first && !matches!(version, 1..=5));
@@ -50,19 +49,15 @@ fn sealed(script: &mut Script<'_>) {
     let other_scope = script.chunk(8);
     let Ok((context, [])) = postcard::take_from_bytes::<CausalContext>(script.rest()) else { return };
     let sealed = context.seal(&key, &SCOPE);
-    match sealed.open(&keys, &SCOPE, DOTS_MAX) {
-        Ok(opened) => assert!(opened == context && opened.len() <= DOTS_MAX),
-        Err(ContextError::TooManyDots { len, max: DOTS_MAX }) => assert!(len > DOTS_MAX && len == context.len()),
-        Err(error) => panic!("{error}, and it was sealed here"),
-    }
+    assert_eq!(sealed.open(&keys, &SCOPE), Ok(context));
     if other_scope != SCOPE[1] {
-        assert_eq!(sealed.open(&keys, &[SCOPE[0], other_scope], usize::MAX), Err(ContextError::NotIssued));
+        assert_eq!(sealed.open(&keys, &[SCOPE[0], other_scope]), Err(ContextError::NotIssued));
     }
     let mut altered = sealed.as_bytes().to_vec();
     let at = at % altered.len();
     altered[at] ^= flip;
     let altered = SealedContext::from_bytes(altered);
-    assert_eq!(altered.open(&keys, &SCOPE, usize::MAX).is_ok(), flip == 0);
+    assert_eq!(altered.open(&keys, &SCOPE).is_ok(), flip == 0);
 }
 
 fn token(bytes: &[u8]) {

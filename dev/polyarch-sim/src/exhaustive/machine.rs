@@ -517,7 +517,7 @@ fn check_context(
     shown: &[(Dot, Hlc, Bytes)],
 ) -> Checked {
     let cluster = CLUSTER.to_bytes();
-    let opened = context.open(process.replica.catalog().cluster_keys(), &context_scope(&cluster, place), usize::MAX);
+    let opened = context.open(process.replica.catalog().cluster_keys(), &context_scope(&cluster, place));
     let opened = opened.map_err(|error| violation(names::CONTEXT, at, error))?;
     match opened.iter().eq(shown.iter().map(|(dot, ..)| *dot)) {
         true => Ok(()),

@@ -100,7 +100,7 @@ impl Site {
         let sealed = context.seal(&key, &[]);
         let mut keys = ClusterKeys::default();
         keys.insert(key);
-        let context = sealed.open(&keys, &[], usize::MAX).expect("it was just sealed");
+        let context = sealed.open(&keys, &[]).expect("it was just sealed");
         Read { kept: split.kept.into_owned(), remnants: split.remnants, shown, context }
     }
 }

@@ -376,7 +376,7 @@ impl World {
         let mut keys = polyarch_crdt::ClusterKeys::default();
         keys.insert(self.cluster_key.clone());
         let cluster_id = CLUSTER.to_bytes();
-        let opened = sealed.open(&keys, &context_scope(&cluster_id, &place.key), usize::MAX);
+        let opened = sealed.open(&keys, &context_scope(&cluster_id, &place.key));
         let opened = opened.map_err(|error| Violation::new(context_matches_values::NAME, error.to_string()))?;
         Ok(opened.dots(&place.field).to_vec())
     }

@@ -67,6 +67,11 @@ impl Catalog {
                         catalog.schema.expiring.insert(id);
                     }
                 }
+                Ok(SystemRecord::Marked) if let Some(id) = named_by(key, "marked/") => {
+                    if !catalog.schema.dropped.contains_key(&id) {
+                        catalog.schema.marked.insert(id);
+                    }
+                }
                 Ok(SystemRecord::Absent) if let Some(id) = named_by(key, "absent/") => {
                     catalog.schema.absent.insert(id, winner.dot);
                 }

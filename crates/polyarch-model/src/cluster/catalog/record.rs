@@ -50,6 +50,7 @@
 //! | `SiteCopy` | `site-copy/SERVER` | any |
 //! | `Restriction` | `restricted/SERVER` | 9 |
 //! | `Absent` | `absent/SERVER` | any |
+//! | `Marked` | `marked/ID` | 10 |
 //! | a blocked login, with an empty value | `blocked/LOGIN` | 7 |
 //!
 //! Release 0.1.0 replicates bases and reviews without interpreting them.
@@ -175,6 +176,8 @@ pub enum SystemRecord {
     /// The member in the record's key has had no link for the grace period of expiry. Whoever is linked with it deletes the
     /// record. Older releases ignore it.
     Absent,
+    /// A delete has left a marker in the keyspace of the record's key.
+    Marked,
 }
 
 /// A published base, as the difference from its parent.

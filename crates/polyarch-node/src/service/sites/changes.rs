@@ -8,7 +8,8 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 use crate::view::View;
 
 /// The records that any member writes by itself.
-const ROUTINE: [&str; 7] = ["base/", "claimed/", "clock-", "expiring/", "level", "member-rules/", "restore"];
+const ROUTINE: [&str; 9] =
+    ["absent/", "base/", "claimed/", "clock-", "expiring/", "level", "marked/", "member-rules/", "restore"];
 /// A site can write any number of records in its placement.
 const CHANGES_MAX: usize = 1_000;
 

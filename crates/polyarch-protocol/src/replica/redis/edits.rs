@@ -113,7 +113,7 @@ impl<S: Storage> Replica<S> {
         let read = match supersede {
             Supersede::Nothing => CausalContext::empty(),
             Supersede::Shown(context) if !supersede.is_all() && supersede.conflict_dots().is_none() => {
-                self.write_view().open_context(context, &RecordKey::new(keyspace, key), usize::MAX)?
+                self.write_view().open_context(context, &RecordKey::new(keyspace, key))?
             }
             Supersede::Shown(_) | Supersede::Held => return Ok(()),
         };

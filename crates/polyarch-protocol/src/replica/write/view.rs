@@ -125,11 +125,10 @@ impl<'a> WriteView<'a> {
         &self,
         context: &SealedContext,
         record_key: &RecordKey,
-        dots_max: usize,
     ) -> Result<CausalContext, Refusal> {
         let cluster_id = self.config.cluster_id.to_bytes();
         let scope = context_scope(&cluster_id, record_key);
-        let opened = context.open(self.catalog.cluster_keys(), &scope, dots_max)?;
+        let opened = context.open(self.catalog.cluster_keys(), &scope)?;
         // No node can have returned a dot that this process has not written yet.
         let own = self.state.open_origin();
         let unwritten = opened.iter().find(|dot| Some(dot.origin) == own && !self.applied.includes(*dot));

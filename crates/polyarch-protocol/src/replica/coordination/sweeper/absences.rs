@@ -50,7 +50,7 @@ impl Absences {
         for (server_id, member) in &mut self.members {
             member.absent_since_ms.take_if(|_| !unreachable.contains(server_id));
             let record = schema.absent().get(server_id);
-            member.lists.retain(|keyspace, (dot, _)| record == Some(dot) && schema.expiring().contains(keyspace));
+            member.lists.retain(|keyspace, (dot, _)| record == Some(dot) && schema.dropped_name(*keyspace).is_none());
         }
     }
 

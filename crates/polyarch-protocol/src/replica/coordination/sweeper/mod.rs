@@ -289,7 +289,7 @@ impl Sweeper<'_> {
         let is_plain = |id: &KeyspaceId| {
             !self.catalog.certification().certifies_database(*id) || seeded_bug("plain-sweep-of-certified")
         };
-        for keyspace in schema.expiring().iter().copied().filter(is_plain) {
+        for keyspace in schema.swept().filter(is_plain) {
             if state.forecasts.is_due(keyspace, self.wall_ms) {
                 state.pass.push((keyspace, Range::Expiring));
             } else if state.forecasts.has_marked(keyspace) {

@@ -76,8 +76,8 @@ impl<S: Storage> Replica<S> {
     fn record_absences(&mut self, now: Now) {
         let schema = self.catalog.schema();
         let absent = self.coordination.sweep.absences.unrecorded(schema, self.config.coordination.expiry_grace_ms, now);
-        if absent.is_empty() || schema.expiring().is_empty() || !self.admission().may_clean_up() || !self.is_caretaker()
-        {
+        let has_garbage = schema.swept().next().is_some();
+        if absent.is_empty() || !has_garbage || !self.admission().may_clean_up() || !self.is_caretaker() {
             return;
         }
         for server_id in absent {
@@ -90,9 +90,9 @@ impl<S: Storage> Replica<S> {
     fn end_absences(&mut self, now: Now) {
         let linked = std::mem::take(&mut self.peers.newly_linked);
         linked.iter().for_each(|server_id| self.coordination.sweep.absences.note_return(*server_id));
-        let is_linked = |server_id: &u32| {
-            linked.contains(server_id) || self.peers.established().any(|(_, session)| session.server_id == *server_id)
-        };
+        // A route counts too, because a member of 0.9.0 on it leaves the record.
+        let is_linked =
+            |server_id: &u32| linked.contains(server_id) || self.peers.has_route(self.config.server_id, *server_id);
         let recorded = self.catalog.schema().absent().keys().copied();
         let ended: Vec<u32> = recorded.filter(|id| *id == self.config.server_id || is_linked(id)).collect();
         if ended.is_empty() || self.only_follows() || seeded_bug("absence-outlasts-link") {

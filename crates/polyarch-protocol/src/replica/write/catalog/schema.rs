@@ -11,7 +11,7 @@ use polyarch_model::cluster::catalog::{
     self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
 };
 use polyarch_model::cluster::ownership::{assignment_key, sequence_key};
-use polyarch_model::cluster::schema::{dropped_key, expiring_key};
+use polyarch_model::cluster::schema::{dropped_key, expiring_key, marked_key};
 use polyarch_model::model::keyspace::KeyspaceId;
 use polyarch_model::model::sequence::Sequence;
 use polyarch_model::model::write_set::Change;
@@ -119,7 +119,13 @@ impl<S: Storage> CatalogEditor<'_, S> {
     pub(super) fn drop_changes(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
         let (id, definition) = self.view.definition(name)?;
         let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
-        let settings = [catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id), sequence_key(id)];
+        let settings = [
+            catalog::keyspace_key(id),
+            catalog::field_rules_key(id),
+            expiring_key(id),
+            marked_key(id),
+            sequence_key(id),
+        ];
         let ranges = self.ownership_records(id, id).into_iter().map(|record| record.key);
         let mut changes = self.system_deletes(settings.into_iter().chain(ranges).chain([
             assignment_key(id),

@@ -6,7 +6,8 @@ use polyarch_model::api::causes::SupersedeError;
 use polyarch_model::api::commit::{Check, Commit};
 use polyarch_model::api::{Refusal, Supersede};
 use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
-use polyarch_model::model::range::Owner;
+
+use super::registers::has_one_writer;
 
 /// Lets the edits replace all values whose writer knows them: those with a condition on their key, and those of an undo.
 pub(in crate::replica::write) fn replace_checked(commit: &mut Commit, catalog: &Catalog) {
@@ -34,7 +35,7 @@ pub(in crate::replica::write) fn replace_checked(commit: &mut Commit, catalog: &
 pub(in crate::replica::write) fn check_update(commit: &Commit, catalog: &Catalog) -> Result<(), Refusal> {
     for edit in commit.edits.iter().filter(|_| commit.is_update) {
         let Some((id, definition)) = catalog.keyspace(&edit.keyspace) else { continue };
-        let is_owned = catalog.ownership(id).is_some_and(|ownership| ownership.owner(&edit.key) != Owner::Anyone);
+        let is_owned = catalog.ownership(id).is_some_and(|ownership| has_one_writer(ownership, &edit.key));
         let is_checked = || commit.conditions.iter().any(|one| one.keyspace == edit.keyspace && one.key == edit.key);
         if definition.kind == KeyspaceKind::Lww && !(is_owned && is_checked()) {
             return Err(SupersedeError::UpdateInLww { keyspace: definition.name.clone() }.into());

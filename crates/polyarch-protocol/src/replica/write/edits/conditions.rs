@@ -98,7 +98,7 @@ impl<S: Storage> Editor<'_, S> {
         Ok(match (&condition.check, kind) {
             (Check::Absent, _) => current_dots(&self.kept(record_key, record), kind).is_empty(),
             (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
-                let read = self.view.open_context(context, record_key, usize::MAX)?;
+                let read = self.view.open_context(context, record_key)?;
                 read.fields() == current.fields() && read.renewals() == current.renewals()
             }
             (Check::Value(value), KeyspaceKind::Lww) => lww(siblings).is_some_and(|winner| winner.value == *value),

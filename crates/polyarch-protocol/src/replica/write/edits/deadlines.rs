@@ -21,7 +21,7 @@ use polyarch_model::api::Refusal;
 use polyarch_model::api::commit::KeyExpiry;
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::cluster::catalog::{KeyspaceKind, SystemRecord};
-use polyarch_model::cluster::schema::expiring_key;
+use polyarch_model::cluster::schema::{expiring_key, marked_key};
 use polyarch_model::model::keyspace::RecordKey;
 use polyarch_model::model::range::Owner;
 use polyarch_model::model::write_set::Change;
@@ -199,20 +199,28 @@ impl<S: Storage> Editor<'_, S> {
     /// Makes the sweeper scan the keyspaces that get their first deadline, marker, mark or position.
     #[inline]
     pub(super) fn enable_sweeps(&self, changes: &mut Vec<Change>) {
-        let is_swept = |change: &&Change| match change.field.as_str() {
-            "" => change.effect.value().is_some() && change.is_delete(),
-            expiry::FIELD => true,
-            _ => {
-                sums::number_of_marks(&change.field).or_else(|| elements::element_of_position(&change.field)).is_some()
+        let schema = self.view.catalog.schema();
+        let (mut expiring, mut marked) = (BTreeSet::new(), BTreeSet::new());
+        for change in changes.iter() {
+            let field = &change.field;
+            if field.as_str().is_empty() {
+                let is_marker = change.effect.value().is_some() && change.is_delete();
+                if is_marker && !schema.marked().contains(&change.keyspace) {
+                    marked.insert(change.keyspace);
+                }
+                continue;
             }
-        };
-        let expiring = self.view.catalog.schema().expiring();
-        let mut keyspaces = BTreeSet::new();
-        for change in changes.iter().filter(is_swept).filter(|change| !expiring.contains(&change.keyspace)) {
-            keyspaces.insert(change.keyspace);
+            let is_swept = field.as_str() == expiry::FIELD
+                || sums::number_of_marks(field).or_else(|| elements::element_of_position(field)).is_some();
+            if is_swept && !schema.expiring().contains(&change.keyspace) {
+                expiring.insert(change.keyspace);
+            }
         }
-        for keyspace in keyspaces {
+        for keyspace in expiring {
             changes.push(system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring));
+        }
+        for keyspace in marked {
+            changes.push(system_change(marked_key(keyspace), Vec::new(), &SystemRecord::Marked));
         }
     }
 

@@ -51,7 +51,7 @@ impl<S: Storage> Editor<'_, S> {
             }
             // Each field can have siblings. A context that no node sealed is rejected whatever its length.
             Supersede::Shown(context) if !supersede.is_all() => {
-                Some(self.view.open_context(context, &target.record_key, usize::MAX)?)
+                Some(self.view.open_context(context, &target.record_key)?)
             }
             Supersede::Shown(_) | Supersede::Held | Supersede::Nothing => None,
         };

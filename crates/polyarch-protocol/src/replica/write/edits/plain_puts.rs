@@ -18,13 +18,16 @@ impl<S: Storage> Editor<'_, S> {
         draft: &Draft<'_>,
         writes: &[FieldWrite],
     ) -> Result<(), Refusal> {
+        let kept = draft.kept();
+        if kept.is_deleted() {
+            return Ok(());
+        }
         let key = || target.key.clone();
         let superseding = || writes.iter().filter(|write| !write.supersedes.is_empty());
         let mut reset = superseding().filter_map(|write| sums::number_of_totals(&write.path));
         if let Some(number) = reset.find(|number| !sums::changes(record, number).is_empty()) {
             return Err(SupersedeError::ChangedSum { key: key(), path: number.to_owned() }.into());
         }
-        let kept = draft.kept();
         let is_open = |field: &&Field| {
             document::has_conflicting_shape(kept, field.path())
                 || self.conflicts.merged(self.view.catalog, target.keyspace, field.path(), field.siblings()).is_none()

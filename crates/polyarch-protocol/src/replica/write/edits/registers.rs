@@ -10,6 +10,7 @@ use polyarch_crdt::{CausalContext, Dot, FieldPath, about, seeded_bug};
 use polyarch_model::api::causes::{ContentsError, SupersedeError};
 use polyarch_model::api::commit::KeyExpiry;
 use polyarch_model::api::{Refusal, Supersede};
+use polyarch_model::cluster::ownership::Ownership;
 use polyarch_model::model::keyspace::RecordKey;
 use polyarch_model::model::range::{Owner, RoutingPolicy};
 use polyarch_model::model::write_set::Change;
@@ -82,7 +83,7 @@ impl<S: Storage> Editor<'_, S> {
         let path = FieldPath::opaque();
         let context = match supersede {
             Supersede::Shown(context) if !supersede.is_all() => {
-                Some(self.view.open_context(context, &target.record_key, usize::MAX)?)
+                Some(self.view.open_context(context, &target.record_key)?)
             }
             Supersede::Nothing => Some(CausalContext::empty()),
             Supersede::Shown(_) | Supersede::Held => None,
@@ -188,9 +189,8 @@ impl<S: Storage> Editor<'_, S> {
     /// Whether another member can write a key without this node's knowledge.
     fn is_shared(&self, key: &RecordKey, writer: Writer) -> bool {
         let ownership = self.view.catalog.ownership(key.keyspace());
-        let has_one_writer = ownership
-            .is_some_and(|held| held.owner(key.key()) != Owner::Anyone && held.policy() != RoutingPolicy::Prefer);
-        !has_one_writer && writer != Writer::Leader && self.view.keeps_expired()
+        let is_owned = ownership.is_some_and(|ownership| has_one_writer(ownership, key.key()));
+        !is_owned && writer != Writer::Leader && self.view.keeps_expired()
     }
 
     fn outdated(&self, target: &EditTarget, register: &Register<'_>) -> Refusal {
@@ -198,4 +198,9 @@ impl<S: Storage> Editor<'_, S> {
         let dots = register.winner().map(|latest| latest.dot).into_iter().collect();
         Refusal::Outdated { keyspace, key: target.key.clone(), path: String::new(), dots }
     }
+}
+
+/// Whether only its owner accepts the writes of a key.
+pub(super) fn has_one_writer(ownership: &Ownership, key: &[u8]) -> bool {
+    ownership.owner(key) != Owner::Anyone && ownership.policy() != RoutingPolicy::Prefer
 }
