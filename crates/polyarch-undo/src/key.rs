@@ -474,6 +474,8 @@ impl KeyHistory {
             self.later.has_emptied |= has_missing && matches!(form, Form::Set | Form::Redis);
             self.later.has_replaced |= self.cells.values().any(|cell| cell.has_removed_content(form));
             self.later.has_replaced |= has_missing;
+            // A value that has expired early would have returned, also if no sweep has removed it yet.
+            self.later.has_replaced |= has_expired_early;
             self.forget(write.stamp);
             if after.is_none() && !is_concurrent {
                 self.later.has_replaced |= std::mem::take(&mut self.deadlines.is_uncertain);

@@ -43,7 +43,7 @@ fn a_key_is_listed_if_the_log_does_not_determine_its_deadline() {
     expect(Lww, "put old ttl 5h; bad persist", "reverted: old for 5h");
     expect(Doc, r#"put {"a":1} ttl 5h; bad persist; put {"a":2}"#, r#"kept, uncertain: {"a":2} for 5h"#);
     expect(Mv, "put old; bad ttl 1h; blind put new", "kept, uncertain: new old");
-    expect(Mv, "put one ttl 2h; blind put two ttl 5h; bad delete", "kept, uncertain: one two for 5h");
+    expect(Mv, "put one ttl 2h; blind put two ttl 5h; bad replace delete", "kept, uncertain: one two for 5h");
     expect(Redis, "SET a; bad EXPIRE 3600; APPEND b", "kept, uncertain: ab");
     expect(Redis, "SET a EX 18000; bad PERSIST; APPEND b", "kept, uncertain: ab");
 }
