@@ -50,6 +50,15 @@ pub(crate) struct NewExpiry {
     lives: Lives,
 }
 
+impl NewExpiry {
+    /// Whether a renewal that this one replaces must go. It stays for its other lives, unless it would undo a shortening.
+    fn obsoletes(&self, replaced: &Stored) -> bool {
+        let is_renewed = |life: &Dot| self.lives.lives.contains(life);
+        let has_other_lives = replaced.lives.as_ref().is_some_and(|theirs| !theirs.lives.iter().all(is_renewed));
+        !has_other_lives || replaced.expiry.deadline_ms > self.expiry.deadline_ms
+    }
+}
+
 impl Stored {
     fn is_terms(&self) -> bool {
         self.lives.is_some() && self.expiry.dots.is_empty()
@@ -145,8 +154,9 @@ impl Deadlines<'_> {
             needed.contains(&one.dot)
                 || (staying.contains(&one.dot) && (one.is_terms() || !replaced.contains(&one.dot)))
         };
+        let is_obsolete = |one: &Stored| replaced.contains(&one.dot) && new.is_some_and(|new| new.obsoletes(one));
         let can_extend = |one: &&Stored| {
-            is_shared && one.lives.is_some() && one.is_renewal && one.passes_ms > now_ms && !replaced.contains(&one.dot)
+            is_shared && one.lives.is_some() && one.is_renewal && one.passes_ms > now_ms && !is_obsolete(one)
         };
         let (mut orphans, mut unneeded): (Vec<&Stored>, Vec<_>) =
             self.stored.iter().filter(|one| !is_kept(one)).partition(can_extend);
@@ -186,10 +196,11 @@ impl Deadlines<'_> {
         chain
     }
 
-    /// The [chain](Self::chain) of a value, and the other renewals of its lives.
+    /// The [chain](Self::chain) of a value, and the other renewals that could extend a shorter deadline of it.
     fn concerning(&self, value: Dot) -> Vec<&Stored> {
         let mut concerning = self.chain(value);
-        concerning.extend(self.stored.iter().filter(|one| one.is_renewal && self.shares_life(one, value)));
+        let renewals = self.stored.iter().filter(|one| one.is_renewal);
+        concerning.extend(renewals.filter(|one| self.shares_life(one, value) || self.follows_overwrite(one, value)));
         concerning
     }
 
@@ -200,6 +211,13 @@ impl Deadlines<'_> {
     fn shares_life(&self, renewal: &Stored, value: Dot) -> bool {
         let Some(renewed) = &renewal.lives else { return false };
         self.united(&[value], |terms| &terms.lives).iter().any(|life| renewed.lives.contains(life))
+    }
+
+    /// Whether a renewal is of a run of the value, and was made after the value's put.
+    fn follows_overwrite(&self, renewal: &Stored, value: Dot) -> bool {
+        let (Some(renewed), Some(terms)) = (&renewal.lives, self.terms(value)) else { return false };
+        let is_later = terms.overwritten_ms.is_some_and(|since_ms| renewed.at_ms > Some(since_ms));
+        is_later && terms.runs.iter().any(|run| renewed.runs.contains(run))
     }
 
     /// Whether `longer` keeps a value from expiring at the deadline of `shorter`.
@@ -226,7 +244,72 @@ fn limited(mut dots: Vec<Dot>) -> Vec<Dot> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Origin, Record};
+    use crate::expiry::FIELD;
+    use crate::{Hlc, Origin, Record, Sibling};
+
+    /// The expiries that a node has of one key.
+    #[derive(Clone, Default)]
+    struct Site(Vec<Sibling>);
+
+    impl Site {
+        fn record(&self) -> Record {
+            let mut record = Record::default();
+            record.add_siblings(&FIELD.into(), self.0.iter().cloned());
+            record
+        }
+
+        /// Returns the dot of a write that leaves the values `staying`, and stores an expiry.
+        fn write(&mut self, now_ms: u64, staying: &[Dot], new: impl Fn(&Deadlines<'_>) -> NewExpiry) -> Dot {
+            let record = self.record();
+            let deadlines = Deadlines::of(&record);
+            let new = new(&deadlines);
+            let unneeded = deadlines.unneeded(staying, Some(&new), now_ms, true);
+            self.0.retain(|expiry| !unneeded.contains(&expiry.dot));
+            let dot = Dot::new(Origin::new(1, 1), now_ms);
+            self.0.push(Sibling { dot, hlc: Hlc::default(), value: deadlines.encode(Some(new), &[]).unwrap() });
+            dot
+        }
+
+        fn renew(&mut self, now_ms: u64, values: &[Dot], deadline_ms: u64) -> Dot {
+            self.write(now_ms, values, |held| held.renewing(deadline_ms, values.to_vec(), now_ms, false))
+        }
+
+        fn receive(&mut self, from: &Self, dot: Dot) {
+            self.0.extend(from.0.iter().filter(|expiry| expiry.dot == dot).cloned());
+            self.0.sort_by_key(|expiry| expiry.dot);
+        }
+
+        fn deadline_ms(&self, value: Dot) -> u64 {
+            Deadlines::of(&self.record()).get(value)
+        }
+    }
+
+    #[test]
+    fn a_renewal_stays_for_the_lives_that_the_next_one_does_not_name() {
+        let mut here = Site::default();
+        let removed = here.write(1, &[], |held| held.beginning(100, &[], 1, false));
+        let mut there = here.clone();
+        let updated = there.write(2, &[], |held| held.continuing(100, &[removed], false));
+        let kept = here.write(3, &[removed], |held| held.beginning(100, &[], 3, false));
+        here.renew(4, &[removed, kept], 200);
+        here.renew(5, &[kept], 300);
+        here.receive(&there, updated);
+        assert_eq!((here.deadline_ms(updated), here.deadline_ms(kept)), (200, 300));
+    }
+
+    #[test]
+    fn a_renewal_of_the_overwritten_value_does_not_undo_a_later_shortening() {
+        let mut here = Site::default();
+        let first = here.write(1, &[], |held| held.beginning(30, &[], 1, false));
+        let mut there = here.clone();
+        let second = here.write(2, &[], |held| held.beginning(100, &[first], 2, false));
+        let renewal = there.renew(3, &[first], 50);
+        here.receive(&there, renewal);
+        for now_ms in 4..20 {
+            here.renew(now_ms, &[second], 20);
+            assert_eq!(here.deadline_ms(second), 20);
+        }
+    }
 
     #[test]
     fn the_stored_forms_are_frozen() {
