@@ -267,8 +267,8 @@ fn the_key_with_the_greatest_id_seals_and_one_may_be_replaced() {
 #[test]
 fn a_context_of_another_version_gives_a_version_error() {
     let mut bytes = CausalContext::empty().seal(&key(1, 1), &SCOPE).as_bytes().to_vec();
-    bytes[0] = 5;
-    assert_eq!(opened(&bytes, &SCOPE), Err(ContextError::UnknownVersion { version: 5 }));
+    bytes[0] = 6;
+    assert_eq!(opened(&bytes, &SCOPE), Err(ContextError::UnknownVersion { version: 6 }));
     assert_eq!(opened(&[], &SCOPE), Err(ContextError::NotIssued));
 }
 

@@ -20,6 +20,8 @@ fn cluster() -> Cluster {
     nodes[0].found();
     nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
     let mut cluster = Cluster::over(nodes);
+    cluster.link(0, 1);
+    cluster.link(0, 2);
     cluster.heal();
     cluster
 }
@@ -125,8 +127,8 @@ fn neither_a_delete_nor_a_held_marker_causes_a_scan_of_the_whole_keyspace() {
         cluster.live_ms(SWEEP_MS);
         cluster.nodes[0].scanned.iter().filter(|scanned| **scanned == keyspace).count()
     };
-    // The one key is read before and after the barrier. The keyspace has three pages.
+    // There is one scan before the barrier, and one after it. The keyspace has three pages.
     assert_eq!((scans_for_delete(&mut cluster), is_stored(&mut cluster, "l/k")), (2, false));
     cluster.isolate(&[2]);
-    assert_eq!((scans_for_delete(&mut cluster), is_stored(&mut cluster, "l/k")), (1, true));
+    assert_eq!((scans_for_delete(&mut cluster), is_stored(&mut cluster, "l/k")), (2, true));
 }

@@ -68,7 +68,7 @@ fn superseded_dots_count_towards_the_length_of_a_write() {
     for i in 0..200 {
         node.put_over("k", &i.to_string(), Supersede::Nothing).expect("there is room");
     }
-    let refused = node.put("k", "settled");
+    let refused = node.put_over("k", "settled", Supersede::all());
     assert!(matches!(refused, Err(Refusal::WriteTooLong { max: 2_000, .. })), "{refused:?}");
     assert_eq!(node.shown("k").len(), 200);
     assert_eq!(node.put("j", "v").map(|w| w.dot.is_some()), Ok(true), "the node goes on");
@@ -114,10 +114,11 @@ fn a_context_is_rejected_when_it_was_not_issued_for_this_key_here() {
         let refused = node.put_over(key, "2", Supersede::Shown(context));
         assert!(matches!(refused, Err(Refusal::Context(_))), "{refused:?}");
     }
+    assert_eq!(node.shown("k"), ["1"]);
     let dots = [1, 2, 3].map(|seq| Dot::new(Origin::new(9, 9), seq));
     let long = node.context_of("k", &dots);
-    assert!(matches!(node.put_over("k", "2", Supersede::Shown(long)), Err(Refusal::Context(_))));
-    assert_eq!(node.shown("k"), ["1"]);
+    node.put_over("k", "2", Supersede::Shown(long)).expect("the limit of siblings does not apply to a context");
+    assert_eq!(node.shown("k"), ["1", "2"]);
 }
 
 #[test]
@@ -245,7 +246,9 @@ fn a_batch_is_one_write_set_without_the_deletes_of_absent_keys() {
     let written = node.write(batch).expect("it is writable");
     let last = node.last_own();
     assert_eq!(written.dot, Some(last.dot));
-    assert_eq!(last.changes.len(), 2);
+    let mut keys: Vec<&[u8]> = last.changes.iter().map(|change| &change.key[..]).collect();
+    keys.sort_unstable();
+    assert_eq!(keys, [b"i", b"i", b"k"], "the value of `i`, its writer, and `k`");
     let before = node.applied();
     let nothing = node.write(vec![change("j", None, Supersede::Held)]).expect("it is writable");
     assert_eq!((nothing.dot, nothing.hlc), (None, None));
@@ -455,7 +458,7 @@ fn what_a_replica_wrote_passes_its_own_check() {
     }
     for bytes in node.replica.storage().log_bytes() {
         let write_set = WriteSet::decode(&bytes).expect("it is well formed");
-        assert_eq!(write_set.encode(), bytes);
+        assert_eq!(write_set.encode_compactly(), bytes);
         assert_eq!(WriteSet::peek_dot(&bytes), Ok(write_set.dot));
     }
 }

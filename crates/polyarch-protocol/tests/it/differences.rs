@@ -1,6 +1,5 @@
 //! Two members with equal applied-sets and different records find the differing keys and log them.
 
-use polyarch_crdt::FieldPath;
 use polyarch_model::api::event::Event;
 use polyarch_model::model::digest::Digest;
 use polyarch_model::replication::digest_diff::HeldBy;
@@ -61,8 +60,9 @@ fn lose(cluster: &mut Cluster, at: usize, keys: &[&str], with_digest: bool) {
     for place in places {
         let record = storage.record(&place).expect("it is in memory");
         if with_digest {
-            let path = FieldPath::opaque();
-            record.siblings(&path).iter().for_each(|sibling| frontier.digest.remove(&place, &path, sibling));
+            for field in record.fields() {
+                field.siblings().iter().for_each(|sibling| frontier.digest.remove(&place, field.path(), sibling));
+            }
         }
         *storage.record_mut(&place).expect("it is in memory") = Default::default();
     }

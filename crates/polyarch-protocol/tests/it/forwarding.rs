@@ -49,12 +49,12 @@ fn writes_through_every_node_of_a_ring_are_the_owners_and_do_not_conflict() {
     cluster.nodes[0].set_topology("ring").expect("it is writable");
     cluster.live_ms(20_000);
     assert_eq!(cluster.links_up(), 4);
-    cluster.command(0, pin("m", 3)).expect("it is a member");
-    let requests: Vec<_> = (0..40).map(|at| (at % 4, cluster.nodes[at % 4].ask_commit(put_of("m/k", "v")))).collect();
+    cluster.command(0, pin("l", 3)).expect("it is a member");
+    let requests: Vec<_> = (0..40).map(|at| (at % 4, cluster.nodes[at % 4].ask_commit(put_of("l/k", "v")))).collect();
     cluster.settle();
     requests.into_iter().for_each(|(at, request)| assert_eq!(writer(cluster.nodes[at].written(request)), 3));
     assert!(cluster.nodes.iter_mut().all(|node| node.status().counters.conflicts == 0));
-    assert_eq!(cluster.nodes[0].ranges("m").counts.forwarded, 10);
+    assert_eq!(cluster.nodes[0].ranges("l").counts.forwarded, 10);
     cluster.assert_equal();
 }
 

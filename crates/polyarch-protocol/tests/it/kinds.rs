@@ -6,6 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::{self, FieldEdit};
 use polyarch_crdt::merge::{MergeRules, Merged};
 use polyarch_crdt::{CausalContext, FieldPath, SealedContext, Sibling};
+use polyarch_model::api::causes::SupersedeError;
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::event::Event;
 use polyarch_model::api::{Refusal, Supersede, Written};
@@ -303,6 +304,12 @@ fn under_review_an_application_replaces_only_the_value_that_it_was_shown() {
     for (action, has_context) in actions.iter().flat_map(|action| [(action, true), (action, false)]) {
         let mut node = under_review([json!({"note": "nuts", "n": 1}), json!({"note": "door", "n": 2})]);
         let supersede = if has_context { Supersede::Shown(context(&mut node, "d/k")) } else { Supersede::Held };
+        if !has_context && matches!(action, Action::Put(_)) {
+            let rejected = edit(&mut node, "d/k", action.clone(), Supersede::Held);
+            let open = SupersedeError::OpenConflict { key: "k".into(), path: "/n".to_owned() };
+            assert_eq!(rejected, Err(open.into()), "a plain put discards no value");
+            edit(&mut node, "d/k", Action::Patch(r#"{"n": 2}"#.into()), Supersede::Held).expect("it is writable");
+        }
         edit(&mut node, "d/k", action.clone(), supersede).expect("it is writable");
         assert_eq!(values(&mut node, "/note"), ["nuts", "door, please"], "{action:?}");
         assert_eq!(values(&mut node, "/n"), [3], "a write resolves a field without that rule");

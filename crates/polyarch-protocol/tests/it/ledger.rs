@@ -298,7 +298,7 @@ fn values_that_leave_a_conflict_one_by_one_are_kept_for_clients_that_read_it() {
 #[test]
 fn an_empty_value_is_treated_like_any_other() {
     let mut node = Node::founded(1);
-    for supersede in [Supersede::Nothing, Supersede::Nothing, Supersede::Held] {
+    for supersede in [Supersede::Nothing, Supersede::Nothing, Supersede::all()] {
         node.put_over("k", "", supersede).expect("it is writable");
     }
     assert_eq!(settled_in_log_of(&node).len(), 1);

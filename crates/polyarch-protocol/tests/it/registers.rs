@@ -269,10 +269,10 @@ fn an_update_keeps_the_deadline_of_its_read_and_revives_nothing() {
     put_for(node, "k", "first", 5_000);
     let deadline = deadline_ms(node, "k", Kind::Mv);
     let read = Supersede::Shown(node.context("k"));
-    for value in ["one", "other"] {
-        node.commit(update_of("k", value, read.clone())).unwrap();
-    }
-    assert_eq!((node.shown("k").len(), deadline_ms(node, "k", Kind::Mv)), (2, deadline));
+    node.commit(update_of("k", "one", read.clone())).unwrap();
+    assert!(matches!(node.commit(update_of("k", "other", read)), Err(Refusal::Outdated { .. })));
+    assert_eq!((node.shown("k"), deadline_ms(node, "k", Kind::Mv)), (vec!["one".to_owned()], deadline));
+    let read = Supersede::Shown(node.context("k"));
     node.advance(5_000);
     assert!(matches!(node.commit(update_of("k", "late", read)), Err(Refusal::Outdated { .. })));
 
@@ -281,6 +281,40 @@ fn an_update_keeps_the_deadline_of_its_read_and_revives_nothing() {
     let read = Supersede::Shown(node.context("k"));
     delete(node, "k", read.clone()).unwrap();
     assert!(matches!(node.commit(update_of("k", "late", read)), Err(Refusal::Outdated { .. })));
+}
+
+#[test]
+fn an_update_of_a_value_that_has_expired_beside_another_is_outdated() {
+    let mut cluster = Cluster::connected(2);
+    cluster.commit(0, put_of("k", "permanent")).unwrap();
+    let read = Supersede::Shown(cluster.nodes[0].context("k"));
+    renew(&mut cluster.nodes[0], "k", Some(1_000));
+    cluster.settle();
+    cluster.commit(1, put_of("k", "other")).unwrap();
+    cluster.live_ms(2_000);
+    let node = &mut cluster.nodes[0];
+    assert!(matches!(node.commit(update_of("k", "late", read)), Err(Refusal::Outdated { .. })));
+    assert_eq!(node.shown("k"), ["other"]);
+}
+
+#[test]
+fn a_delete_with_the_context_of_an_expired_value_beats_a_late_renewal() {
+    for key in ["l/k", "m/k"] {
+        let mut cluster = Cluster::connected(2);
+        put_for(&mut cluster.nodes[0], key, "v", 5_000);
+        cluster.settle();
+        let read = Supersede::Shown(cluster.nodes[0].context(key));
+        cluster.isolate(&[1]);
+        renew(&mut cluster.nodes[1], key, None);
+        cluster.live_ms(5_000);
+        assert_eq!(cluster.nodes[0].shown(key), ABSENT);
+        assert_eq!(cluster.nodes[1].shown(key), ["v"]);
+        delete(&mut cluster.nodes[0], key, read).unwrap();
+        cluster.heal();
+        for node in &mut cluster.nodes {
+            assert_eq!(node.shown(key), ABSENT, "{key}");
+        }
+    }
 }
 
 #[test]
@@ -334,6 +368,7 @@ fn before_the_upgrade_is_finished_a_write_stores_only_what_the_previous_release_
     first.create_keyspace("l", KeyspaceKind::Lww).unwrap();
     first.create_keyspace("c", KeyspaceKind::Counter).unwrap();
     let mut cluster = Cluster::over(vec![first, Node::new(2)]);
+    cluster.link(0, 1);
     cluster.heal();
     let node = &mut cluster.nodes[1];
     for key in ["m/k", "l/k"] {

@@ -8,9 +8,9 @@ const SCRIPTS: &[(&str, &str, &str)] = &[
         "a k={1,2}; b k={1,2}",
     ),
     (
-        "a write without a context replaces what its node holds",
-        "a put k=1; a <-> b; b put k=2; wait 200; a get k",
-        "a k={2}",
+        "a write without a context replaces only its writer's values",
+        "a put k=1; a <-> b; b put k=2; b put k=3; wait 200; a get k",
+        "a k={1,3}",
     ),
     ("an empty context adds a sibling", "a put k=1; a put k=2 over nothing; a get k", "a k={1,2}"),
     (
@@ -55,9 +55,10 @@ const SCRIPTS: &[(&str, &str, &str)] = &[
         "a l/k={2}; b l/k={2}",
     ),
     (
-        "lww supersedes all it holds, whatever the client says",
-        "a put l/k=1; a see l/k as C; a put l/k=2; a put l/k=3 over C; a put l/k=4 over nothing; a del l/k over C; a get l/k",
-        "a l/k={}",
+        "lww replaces only what a context names, and all without one",
+        "a put l/k=1; a see l/k as C; a put l/k=2; a put l/k=3 over C; a put l/k=4 over nothing; a del l/k over C; \
+         a get l/k; a del l/k; a get l/k",
+        "nothing; a l/k={4}; a l/k={}",
     ),
     (
         "a batch arrives whole",
@@ -77,13 +78,13 @@ const SCRIPTS: &[(&str, &str, &str)] = &[
     ),
     (
         "a write reaches a node without a link of its own",
-        "a <-> b; b <-> c; a put k=1; wait 300; c get k; c put k=2; wait 1500; a get k; equal",
+        "a <-> b; b <-> c; a put k=1; wait 300; c get k; c see k as C; c put k=2 over C; wait 1500; a get k; equal",
         "c k={1}; a k={2}; equal",
     ),
     (
         "a lost link is replaced by a way around",
-        "a <-> b; b <-> c; a <-> c; a put k=1; wait 200; a -x- c; a put k=2; wait 300; c get k; a -x- b; b put k=3; \
-         wait 300; c get k; a get k; a <-> c; wait 300; equal",
+        "a <-> b; b <-> c; a <-> c; a put k=1; wait 200; a -x- c; a put k=2; wait 300; c get k; a -x- b; \
+         b see k as C; b put k=3 over C; wait 300; c get k; a get k; a <-> c; wait 300; equal",
         "c k={2}; c k={3}; a k={2}; equal",
     ),
     (

@@ -37,11 +37,11 @@ fn joined(node: &Node) -> usize {
 }
 
 fn put(cluster: &mut Cluster, at: usize, key: &str, value: &str) {
-    cluster.nodes[at].put(key, value).expect("it is writable");
+    cluster.nodes[at].put_over(key, value, Supersede::all()).expect("it is writable");
 }
 
 fn del(cluster: &mut Cluster, at: usize, key: &str) {
-    cluster.nodes[at].write(vec![change(key, None, Supersede::Held)]).expect("it is writable");
+    cluster.nodes[at].write(vec![change(key, None, Supersede::all())]).expect("it is writable");
 }
 
 /// A cluster with more keys than fit in a snapshot's first part.

@@ -218,7 +218,8 @@ impl<S: Storage> Replica<S> {
     pub(super) fn take_scan_result(&mut self, scanned: Scanned, now: Now) {
         if self.coordination.sweep.awaits(scanned.id) {
             self.coordination.sweep.forecasts.note_page(scanned.outlook);
-            self.sweep_scanned(scanned.found, now);
+            let is_held = scanned.outlook.is_some_and(|page| page.outlook.is_held);
+            self.sweep_scanned(scanned.found, is_held, now);
         } else if self.coordination.eviction.awaits(scanned.id) {
             self.eviction_scanned(scanned.found, now);
         } else if self.coordination.certifier.databases_mut().is_some_and(|held| held.sweep.awaits(scanned.id)) {

@@ -1,5 +1,6 @@
 //! Entries are replayed as the help of `polyarch history` describes, without the code that writes them.
 
+use polyarch_model::api::causes::SupersedeError;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use serde_json::json;
@@ -133,7 +134,13 @@ proptest! {
                 4 | 5 => over(put(&text), &read(node).1),
                 _ => put(&text),
             };
-            let is_written = write(node, "ada", commit).unwrap().dot.is_some();
+            let written = match write(node, "ada", commit.clone()) {
+                Err(Refusal::Context(SupersedeError::ChangedSum { .. })) => {
+                    write(node, "ada", over(commit, &Supersede::all()))
+                }
+                written => written,
+            };
+            let is_written = written.unwrap().dot.is_some();
             let version = read(node).0;
             prop_assert_eq!(is_written, Some(&version) != versions.last());
             versions.extend(is_written.then_some(version));

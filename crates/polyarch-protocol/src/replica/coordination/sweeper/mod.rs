@@ -398,8 +398,9 @@ impl Sweeper<'_> {
         Some(scan)
     }
 
-    /// Takes the result of the job's scan, which is `None` if the records could not be read.
-    fn take_page(&mut self, found: Option<Found>) -> Next {
+    /// Takes the result of the job's scan, which is `None` if the records could not be read. `is_held`: whether a
+    /// member that is away holds back garbage of the page.
+    fn take_page(&mut self, found: Option<Found>, is_held: bool) -> Next {
         let state = &mut *self.state;
         let Some(mut job) = state.job.take() else { return Next::Tick };
         if let (Some(Wait::List(_, absences)), Some(Found::List(list))) = (job.wait.take(), &found) {
@@ -429,7 +430,8 @@ impl Sweeper<'_> {
         if job.range.is_of_keys() && !job.keyspace.is_redis() {
             state.forecasts.mark(job.keyspace, &keys);
         }
-        if job.range.is_timed() && !keys.is_empty() && state.barrier.is_none() {
+        // The present members confirm held garbage too, because one of them may be away when the other returns.
+        if job.range.is_timed() && (is_held || !keys.is_empty()) && state.barrier.is_none() {
             state.job = Some(job);
             self.await_barrier();
             return Next::Barrier;

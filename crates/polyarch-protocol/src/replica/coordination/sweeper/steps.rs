@@ -106,8 +106,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    pub(in crate::replica::coordination) fn sweep_scanned(&mut self, found: Option<Found>, now: Now) {
-        match self.sweeper().take_page(found) {
+    pub(in crate::replica::coordination) fn sweep_scanned(&mut self, found: Option<Found>, is_held: bool, now: Now) {
+        match self.sweeper().take_page(found, is_held) {
             Next::Tick => {}
             Next::Barrier => self.start_sweep_barrier(now),
             Next::Delete(mut page) => {

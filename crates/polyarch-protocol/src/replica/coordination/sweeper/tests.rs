@@ -57,7 +57,7 @@ impl Node {
     }
 
     fn page(&mut self, keys: &[RecordKey], next: Option<RecordKey>) -> Page {
-        let Next::Delete(page) = self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), next))) else {
+        let Next::Delete(page) = self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), next)), false) else {
             panic!("the page needs no barrier")
         };
         page
@@ -71,7 +71,7 @@ impl Node {
 
     /// Passes the barrier that these keys cause.
     fn pass_barrier(&mut self, keys: &[RecordKey], clocks_ms: &[u64], is_complete: bool) {
-        assert!(matches!(self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), None))), Next::Barrier));
+        assert!(matches!(self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), None)), false), Next::Barrier));
         assert_eq!(self.tick(0), None);
         let missing: &[u32] = if is_complete { &[] } else { &[3] };
         let report = |clock_ms| MemberReport::new(2, AppliedSet::new(), 0, false, clock_ms);
@@ -128,7 +128,7 @@ fn an_unswept_page_is_scanned_again_and_an_unreadable_one_in_the_next_pass() {
     let page = node.page(&[key("old")], Some(key("old")));
     assert_eq!(node.sweeper().finish_page(page, false, at(0)), None);
     assert_eq!(node.tick(0).unwrap().after, None);
-    assert!(matches!(node.sweeper().take_page(None), Next::Tick));
+    assert!(matches!(node.sweeper().take_page(None, false), Next::Tick));
     assert_eq!(node.tick(1), None);
     let interval_ms = node.fixture.config.coordination.sweep_interval_ms;
     assert_eq!(node.tick(interval_ms).unwrap().keyspace, keyspace_id("old"));
@@ -171,7 +171,7 @@ fn a_recorded_member_holds_back_only_the_keys_that_were_listed_after_a_barrier()
     let new = RecordKey::new(keyspace_id("cache"), b"new");
     assert_eq!(node.expired_by_ms(&new), 0);
     assert_eq!(node.tick(0).unwrap().goal, Goal::Keys);
-    node.sweeper().take_page(Some(Found::List(KeyList::new(vec![KeyList::hash(&key("cache"))]))));
+    node.sweeper().take_page(Some(Found::List(KeyList::new(vec![KeyList::hash(&key("cache"))]))), false);
     assert_eq!([&key("cache"), &new].map(|key| node.expired_by_ms(key)), [0, WALL_MS]);
     assert_eq!(searched_ms(node.tick(0)), WALL_MS);
     node.fixture.catalog = Fixture::new(expiring("cache")).catalog;
@@ -199,7 +199,7 @@ fn a_pass_does_not_continue_with_the_time_from_before_a_correction() {
     node.pass_barrier(&[key("cache")], &[WALL_MS], true);
     node.tick(0).unwrap();
     node.wall_ms -= 60_000;
-    assert!(matches!(node.sweeper().take_page(Some(Found::Keys(vec![key("cache")], None))), Next::Barrier));
+    assert!(matches!(node.sweeper().take_page(Some(Found::Keys(vec![key("cache")], None)), false), Next::Barrier));
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn a_long_pass_finds_what_has_expired_since_its_barrier_unless_a_member_is_missi
         node.sweeper().finish_page(page, true, at(0));
         node.wall_ms += 5_000;
         assert_eq!(searched_ms(node.tick(5_000)), if is_complete { node.wall_ms } else { first_ms });
-        let next = node.sweeper().take_page(Some(Found::Keys(vec![key("cache")], None)));
+        let next = node.sweeper().take_page(Some(Found::Keys(vec![key("cache")], None)), false);
         assert_eq!(matches!(next, Next::Barrier), is_complete);
     }
 }
