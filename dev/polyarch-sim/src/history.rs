@@ -543,9 +543,9 @@ impl NodeHistory {
         Meant { place, names, put: is_shared.then(|| marker.encode()) }
     }
 
-    /// Whether some dots have one of the values among `live`, or a write that has yet to arrive.
+    /// Whether some dots have one of the values among `live`, even a hidden one, or a write that has yet to arrive.
     fn has_value_among(&self, live: &[Shown], dots: &[Dot]) -> bool {
-        self.is_ahead(dots) || values(live).iter().any(|value| dots.contains(&value.dot))
+        self.is_ahead(dots) || live.iter().any(|sibling| !sibling.is_marker() && dots.contains(&sibling.dot))
     }
 
     fn is_ahead(&self, dots: &[Dot]) -> bool {
