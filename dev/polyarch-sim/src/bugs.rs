@@ -114,7 +114,7 @@ impl Bug {
             "clock-correction-ignored" | "receipt-floor-ignored" | "future-floor-rejects-keys" => 7,
             "index-survives-snapshot" => 31,
             "move-without-owner" => 9,
-            "owner-ignores-lost-writes" => 37,
+            "owner-ignores-lost-writes" => 60,
             "id-mark-ignored" => 30,
             "unanswered-forward-repeated" => 10,
             "first-attempt-unconfirmed" => 39,
