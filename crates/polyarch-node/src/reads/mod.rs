@@ -12,8 +12,6 @@ pub(crate) mod pager;
 pub(crate) mod readable;
 pub(crate) mod redis;
 pub(crate) mod redis_source;
-#[cfg(test)]
-mod register_tests;
 pub(crate) mod render;
 mod reverse_scans;
 mod scans;
@@ -21,6 +19,8 @@ mod stats;
 pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_of_registers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
