@@ -14,6 +14,7 @@
 mod support;
 
 mod certified_upgrade;
+mod contexts;
 mod damaged_upgrade;
 mod databases_upgrade;
 mod declared_upgrade;
@@ -584,7 +585,7 @@ impl RecordedRead {
     }
 }
 
-/// Whether `current` equals `released`, except for object keys that were added since the release.
+/// Whether `current` equals `released`, except for object keys and parts of contexts that were added since the release.
 fn extends(current: &Value, released: &Value) -> bool {
     match (current, released) {
         (Value::Object(current), Value::Object(released)) => {
@@ -593,6 +594,9 @@ fn extends(current: &Value, released: &Value) -> bool {
         (Value::Array(current), Value::Array(released)) => {
             current.len() == released.len()
                 && current.iter().zip(released).all(|(current, released)| extends(current, released))
+        }
+        (Value::String(current), Value::String(released)) => {
+            current == released || contexts::extends(current, released)
         }
         _ => current == released,
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use polyarch_client::{Client, Error, KeyRange, KeyspaceKind, Profile, Refusal, RoutingPolicy, WriteConcern, Written};
+use polyarch_client::{
+    Client, Error, KeyRange, KeyspaceKind, Profile, Refusal, RoutingPolicy, Supersede, WriteConcern, Written,
+};
 
 use crate::coordination::ring::{ALL, WITHIN, ring};
 use crate::ownership::load::Load;
@@ -51,7 +53,8 @@ async fn ten_thousand_updates_through_three_nodes_are_all_the_owners_and_never_c
     let updates = async |task: usize| {
         let mut gtids = Vec::new();
         for update in 0..100 {
-            let written = clients[task % 3].put("k", "100", format!("{task}.{update}")).await.unwrap();
+            let written =
+                clients[task % 3].put_with("k", "100", format!("{task}.{update}"), Supersede::all()).await.unwrap();
             assert_eq!(writer(&written), 1);
             gtids.push(written.dot);
         }
@@ -139,7 +142,13 @@ async fn a_range_is_moved_twenty_times_under_load_without_loss_or_conflict() {
     cluster.converge();
     let clients = ALL.map(|id| cluster.client_of(id));
     let load = Load::start(clients.iter().cycle().take(12).cloned(), async |client, name| {
-        let written = client.batch().put("k", "100", name.clone()).put("names", &name, "").commit().await.unwrap();
+        let written = client
+            .batch()
+            .put_with("k", "100", name.clone(), Supersede::all())
+            .put("names", &name, "")
+            .commit()
+            .await
+            .unwrap();
         (true, (name, writer(&written)))
     });
     for (index, to) in [3, 2, 4, 1].into_iter().cycle().take(20).enumerate() {

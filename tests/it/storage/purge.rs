@@ -93,7 +93,7 @@ fn after_a_purge_of_each_node_no_file_and_no_new_backup_has_a_deleted_value() {
     cluster.redis(3).expect(&format!("HSET session user {cached}"), "1");
     wait_until_equal(&cluster);
 
-    for key in ["docs stored", "docs conflicting", "k placed --placement eu"] {
+    for key in ["docs stored", "docs conflicting", "k placed --replace --placement eu"] {
         cluster.at(1, &format!("delete {key} --write-concern all")).ok();
     }
     cluster.decided(1, "delete certified key").ok();
