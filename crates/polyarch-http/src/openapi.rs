@@ -16,6 +16,7 @@ pub(crate) const TOKEN: &str = "Polyarch-Token";
 pub(crate) const PLACEMENT: &str = "Polyarch-Placement";
 pub(crate) const CONTEXT: &str = "Polyarch-Context";
 pub(crate) const HOME: &str = "Polyarch-Home";
+pub(crate) const UPDATE: &str = "Polyarch-Update";
 pub(crate) const CONFLICTS: &str = "Polyarch-Conflicts";
 pub(crate) const CONCERN: &str = "Polyarch-Write-Concern";
 pub(crate) const TIMEOUT: &str = "Polyarch-Timeout-Ms";
@@ -26,8 +27,6 @@ pub(crate) const IF_MATCH: &str = "If-Match";
 pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
 /// The query parameter that accompanies those two.
 pub(crate) const LOCAL: &str = "local";
-/// The query parameter of a write whose value was computed from a read.
-pub(crate) const UPDATE: &str = "Polyarch-Update";
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 pub(crate) const TIMEOUT_MS_MAX: u32 = 60_000;
 
