@@ -39,7 +39,9 @@ fn a_backup_exports_offline_what_the_node_exported() {
     let mut node = Fixture::start();
     for keyspace in KINDS {
         node.run(&format!("import {keyspace} -"), "key,value\na,1\nb,2\ngone,3\n").ok();
-        node.run(&format!("delete {keyspace} gone"), "").ok();
+        // An imported `mv` value belongs to no writer.
+        let option = if keyspace == "mv" { " --replace" } else { "" };
+        node.run(&format!("delete {keyspace} gone{option}"), "").ok();
     }
     for arguments in ["merge set doc /n=max", "put doc c {\"n\":9}", "put doc c {\"n\":4} --nothing-seen"] {
         node.run(arguments, "").ok();

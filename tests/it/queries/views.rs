@@ -112,7 +112,8 @@ fn a_limited_view_equals_its_query_after_departures_cuts_and_resumptions() {
         check();
         sites.partition(|| {
             for number in 0..30 {
-                nodes[number % 2].put(&format!("k{}", 85 + number / 2), &document());
+                // The other node may still have the conflicts of the last round, which would reject a plain put.
+                nodes[number % 2].fill([(format!("k{}", 85 + number / 2), document())]);
             }
             // More documents leave than the node has in reserve.
             oracle::keys(&here.scan(), &queries[round % 3]).iter().take(60).for_each(|key| here.delete(key));
