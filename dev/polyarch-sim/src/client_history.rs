@@ -54,7 +54,7 @@ pub struct Change {
 /// What a change replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Over {
-    /// All values that the node has, whoever has written them.
+    /// All values that the node has, of any writer.
     Held,
     /// Nothing. The value becomes a sibling.
     Nothing,

@@ -185,7 +185,7 @@ impl<T: Serialize + DeserializeOwned> Registers<T> {
         self.documents.keyspace.put(key, text).await
     }
 
-    /// Replaces all siblings that the node has, whoever has written them.
+    /// Replaces all siblings that the node has, of any writer.
     ///
     /// # Errors
     /// As [`Documents::put`].

@@ -72,7 +72,7 @@ impl Supersede {
     /// No node issues this context.
     const ALL: &[u8] = b"*";
 
-    /// Every sibling that the node has, whoever has written it.
+    /// Every sibling that the node has, of any writer.
     pub fn all() -> Self {
         Self::Shown(SealedContext::from_bytes(Self::ALL.to_vec()))
     }

@@ -115,7 +115,7 @@ pub(super) struct Seen {
     /// In lww, mv and doc, affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
     #[arg(long)]
     context: Option<String>,
-    /// Affect all values that the node has, whoever has written them
+    /// Affect all values that the node has, of any writer
     #[arg(long, conflicts_with = "context")]
     replace: bool,
 }

@@ -173,7 +173,7 @@ pub enum SystemRecord {
     SiteCopy(SiteCopy),
     /// A restricted site. A sibling that is in force wins.
     Restriction(Restriction),
-    /// The member in the record's key has had no link for the grace period of expiry. Whoever is linked with it deletes the
+    /// The member in the record's key has had no link for the grace period of expiry. A node that reaches it deletes the
     /// record. Older releases ignore it.
     Absent,
     /// A delete has left a marker in the keyspace of the record's key.
