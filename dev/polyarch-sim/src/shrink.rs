@@ -21,6 +21,8 @@ use crate::world::Drawn;
 const NODES_MIN: usize = 2;
 /// The time between the last remaining event and the end of all faults.
 const HEALS_AFTER_US: u64 = 200_000;
+/// Bounds the runs of the search for any series of events, which otherwise grow with the square of their number.
+const RANGE_EVENTS_MAX: usize = 24;
 
 /// The result of shrinking.
 #[derive(Debug)]
@@ -103,10 +105,19 @@ impl Shrinker<'_> {
             self.leave_out(|drawn| matches!(drawn, Drawn::Step(_)));
             self.disable();
             let is_smaller = self.case != case || self.run.happened.len() < happened;
-            if !is_smaller || !(self.should_continue)(self.runs) {
+            if !(is_smaller || self.leave_out_any_range()) || !(self.should_continue)(self.runs) {
                 return;
             }
         }
+    }
+
+    /// Omits the longest series of events that it can, wherever that begins. A race can depend on the delays that each single
+    /// event causes, and yet occur without several of them.
+    fn leave_out_any_range(&mut self) -> bool {
+        let events = self.happened();
+        let lengths = (2..events.len().min(RANGE_EVENTS_MAX)).rev();
+        let mut ranges = lengths.flat_map(|len| (0..=events.len() - len).map(move |at| at..at + len));
+        ranges.any(|range| self.attempt(keeping(&self.case, &[&events[..range.start], &events[range.end..]].concat())))
     }
 
     /// Adopts a case if it fails in the same way.
