@@ -53,7 +53,8 @@ fn wait_until_equal(cluster: &Cluster) {
 fn purge_all(cluster: &mut Cluster) {
     for server_id in ALL {
         cluster.node(server_id).stop();
-        purge(cluster, server_id, &["--yes"]).ok();
+        // The markers of the deletes have no values, and may still wait for the sweep.
+        purge(cluster, server_id, &["--yes", "--allow-partial"]).ok();
         cluster.node(server_id).serve();
         cluster.decided(server_id, &format!("put certified after-{server_id} v")).ok();
         wait_until_equal(cluster);
@@ -153,4 +154,25 @@ fn a_purge_needs_a_confirmation_and_a_stopped_node_and_names_what_it_keeps() {
     eventually("the sole voter to lead", WITHIN, || (cluster.at(1, "put k key v").code == Some(0)).then_some(()));
     assert_eq!(cluster.at(1, "conflicts list --state open --json").ok().json_lines().len(), 1);
     assert_eq!(cluster.at(1, "audit --action storage-purge --json").ok().json_lines().len(), 2);
+}
+
+#[tokio::test]
+async fn a_purge_is_incomplete_until_the_sweeper_has_removed_a_deleted_key() {
+    let mut cluster = Cluster::start(2);
+    let name = value(1);
+    cluster.at(1, "keyspace create customers --kind lww").ok();
+    cluster.at(1, &format!("put customers {name} v")).ok();
+    cluster.node(2).stop();
+    cluster.at(1, &format!("delete customers {name}")).ok();
+    cluster.node(1).stop();
+    purge(&mut cluster, 1, &["--yes"]).exits(6).says("1 deleted or expired key of keyspace customers");
+    let purged = purge(&mut cluster, 1, &["--yes", "--allow-partial", "--json"]).ok().json();
+    assert_eq!(purged["absent_keys"]["customers"], 1);
+
+    cluster.node(1).serve();
+    cluster.node(2).serve();
+    cluster.wait_until_swept(&cluster.keyspace_id("customers")).await;
+    cluster.node(1).stop();
+    purge(&mut cluster, 1, &["--yes"]).ok();
+    assert_eq!(files_with(&cluster.node(1).data_dir(), &name), Vec::<PathBuf>::new());
 }

@@ -3,6 +3,7 @@
 //!
 //! Each step leaves a valid directory. The log goes last, because it can rebuild a state store whose copy fails.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use polyarch_crdt::register::{self, Register};
 use polyarch_crdt::{AppliedSet, Record, expiry};
+use polyarch_model::cluster::catalog::Catalog;
 use polyarch_model::frontier::Frontier;
+use polyarch_model::model::keyspace::KeyspaceId;
 
 use super::convert::{ConvertError, ConvertPhase, ConvertProgress, replace};
 use crate::checkpointer::CheckpointError;
@@ -32,9 +35,9 @@ pub struct Purged {
     pub applied: AppliedSet,
     /// The number of log segments that were deleted.
     pub segments: u64,
-    /// The deleted or expired registers and documents that are still stored: their keys, and any expired values or losers of
-    /// conflicts. Only the sweeper of a running cluster can remove them, once every member has confirmed them.
-    pub absent_keys: u64,
+    /// The number of deleted or expired registers and documents that are still stored, by the name of their keyspace. Only
+    /// the sweeper of a running cluster can remove their keys, expired values and losers.
+    pub absent_keys: BTreeMap<String, u64>,
     /// What repairs and rebuilds have left in the directory. It was kept, because it can have the only copy of a write.
     pub kept: Vec<PathBuf>,
 }
@@ -104,19 +107,30 @@ fn open_checkpointed(directory: &Path, config: &StoreConfig) -> Result<(DiskStor
 fn count_absent_keys(
     store: &DiskStore,
     may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
-) -> Result<u64, ConvertError> {
+) -> Result<BTreeMap<String, u64>, ConvertError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let reader = store.reader();
-    let mut absent_keys = 0;
+    let mut system = Vec::new();
+    let mut counts: BTreeMap<KeyspaceId, u64> = BTreeMap::new();
     for (records, entry) in (1..).zip(reader.iter(ScanRange::everything(), ScanBudget::PAGE)) {
         let (key, record) = entry?;
         let keyspace = key.keyspace();
-        absent_keys += u64::from(keyspace.is_of_clients() && !keyspace.is_redis() && awaits_sweep(&record, now_ms));
+        if keyspace == KeyspaceId::SYSTEM {
+            system.push((key, Arc::unwrap_or_clone(record)));
+        } else if keyspace.is_of_clients() && !keyspace.is_redis() && awaits_sweep(&record, now_ms) {
+            *counts.entry(keyspace).or_default() += 1;
+        }
         if !may_continue(ConvertProgress { phase: ConvertPhase::Counting, records, total: None }) {
             return Err(ConvertError::Stopped);
         }
     }
-    Ok(absent_keys)
+    let catalog = Catalog::load(&system);
+    let mut by_name = BTreeMap::new();
+    // A truncated keyspace has had several ids.
+    for (keyspace, count) in counts {
+        *by_name.entry(catalog.name_of(keyspace)).or_default() += count;
+    }
+    Ok(by_name)
 }
 
 /// Whether a record is stored only for its markers, losers or expired values.

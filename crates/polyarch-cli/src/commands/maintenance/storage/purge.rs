@@ -1,5 +1,6 @@
 //! `polyarch storage purge`: remove deleted and replaced values from a stopped node's files.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::sync::atomic::Ordering;
 
@@ -33,8 +34,8 @@ reset, and a member that is behind needs a snapshot. A damaged state store can b
 or a backup. The next start builds the indexes again.
 
 A deleted or expired key stays stored, with its expired values and the losers of its conflicts, until every member has \
-confirmed it and the sweeper of the running cluster has removed it. The command reports the number of such registers \
-and documents. A member that is away delays their removal, so remove a member that will not return.
+confirmed it and the sweeper of the running cluster has removed it. The command names the keyspaces with such registers \
+or documents, and exits with status 6. A member that is away delays the sweep, so remove a member that will not return.
 
 To erase a record from a cluster, delete it, wait until all members are equal, and purge one node after another: see \
 docs/operations/backup.md.
@@ -42,8 +43,8 @@ docs/operations/backup.md.
 The command purges the root and every placement, or with --placement one placement. It keeps what a repair has set \
 aside, names it, and exits with status 6. If it is interrupted, the node can start. Run it again to finish.
 
-With --json: {\"segments\", \"absent_keys\", \"kept\": [PATH..], \"placements\": [{\"placement\", and the same keys}] \
-(if there are any)}
+With --json: {\"segments\", \"absent_keys\": {KEYSPACE: COUNT}, \"kept\": [PATH..], \"placements\": [{\"placement\", \
+and the same keys}] (if there are any)}
 
 Example:
   polyarch storage purge --config certs/node-1.toml")]
@@ -53,7 +54,7 @@ pub(crate) struct Purge {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Succeed even if a placement, or what a repair has set aside, is not purged
+    /// Succeed even if a placement, a key that waits for the sweep, or what a repair has set aside, is not purged
     #[arg(long)]
     allow_partial: bool,
     /// Print one JSON object
@@ -64,7 +65,7 @@ pub(crate) struct Purge {
 #[derive(Serialize)]
 struct PurgedObject {
     segments: u64,
-    absent_keys: u64,
+    absent_keys: BTreeMap<String, u64>,
     kept: Vec<String>,
 }
 
@@ -86,27 +87,19 @@ impl Purge {
         }
         self.print(&first, &others)?;
         let parts = [&first].into_iter().chain(others.iter().map(|(_, part)| part));
-        let absent_keys: u64 = parts.clone().map(|part| part.absent_keys).sum();
-        if absent_keys > 0 {
-            note(&format!(
-                "this node still stores {}, with any expired values and losers of conflicts. The sweeper of the running \
-                 cluster removes such keys once every member has confirmed them; purge again afterwards. If a member will \
-                 not return, remove it",
-                counted(absent_keys, "deleted or expired key")
-            ));
+        let mut remedies = Vec::new();
+        if note_absent_keys(parts.clone()) {
+            remedies.push("let the node run until the keys are swept, which waits for every member, and purge again");
         }
-        let kept: Vec<String> = parts.flat_map(|part| PurgedObject::of(part).kept).collect();
-        for path in &kept {
-            note(&format!("kept {path}, which is from a repair and can have deleted values"));
+        if note_set_aside(parts) {
+            remedies.push("let the node finish its recovery, and delete what it has set aside once it has all data");
         }
         coverage.finish(CoverageArguments { allow_partial: self.allow_partial })?;
-        if kept.is_empty() || self.allow_partial {
+        if remedies.is_empty() || self.allow_partial {
             return Ok(());
         }
-        Err(Failure::incomplete("the purge left out the directories named above").hint(
-            "let the node finish its recovery, and delete what it has set aside once it has all data; --allow-partial \
-             accepts the result",
-        ))
+        remedies.push("--allow-partial accepts the result");
+        Err(Failure::incomplete("the purge left out the data named above").hint(remedies.join("; ")))
     }
 
     fn print(&self, first: &Purged, others: &[(PlacementName, Purged)]) -> Result<(), Failure> {
@@ -124,11 +117,30 @@ impl Purge {
     }
 }
 
+/// Names the keyspaces with keys that wait for the sweep. Returns whether there are any.
+fn note_absent_keys<'a>(parts: impl Iterator<Item = &'a Purged>) -> bool {
+    let keyspaces: Vec<_> = parts.flat_map(|part| &part.absent_keys).collect();
+    for (keyspace, count) in &keyspaces {
+        let keys = counted(**count, "deleted or expired key");
+        note(&format!("kept {keys} of keyspace {keyspace}, with any expired values and losers of conflicts"));
+    }
+    !keyspaces.is_empty()
+}
+
+/// Names what repairs have set aside. Returns whether there is anything.
+fn note_set_aside<'a>(parts: impl Iterator<Item = &'a Purged>) -> bool {
+    let paths: Vec<_> = parts.flat_map(|part| &part.kept).collect();
+    for path in &paths {
+        note(&format!("kept {}, which is from a repair and can have deleted values", path.display()));
+    }
+    !paths.is_empty()
+}
+
 impl PurgedObject {
     fn of(purged: &Purged) -> Self {
         Self {
             segments: purged.segments,
-            absent_keys: purged.absent_keys,
+            absent_keys: purged.absent_keys.clone(),
             kept: purged.kept.iter().map(|path| path.display().to_string()).collect(),
         }
     }
