@@ -4,7 +4,7 @@
 //! - `selection` and `keyspaces` find the selected keys and the dropped settings in it, and `entries` the authors.
 //! - `replay` computes each `key` twice, `cell` by cell: as it is, and as it would be without the selected writes.
 //!   `documents`, `sums` and `packed` have the parts that are specific to documents, `registers` those of `lww` and `mv`
-//!   keys, and `deadlines` those of expiry.
+//!   keys, and `deadlines` and `sweeps` those of expiry.
 //! - `plan` turns the difference into edits, or finds no safe rule. `script` has those of Redis keys, and `declared`
 //!   those of documents with declarations.
 //! - `doubts`, `conversions`, `overwritten` and `transactions` find the reverts that could leave a wrong result.
@@ -43,6 +43,7 @@ mod requests;
 mod script;
 mod selection;
 mod sums;
+mod sweeps;
 mod transactions;
 
 pub use history::{History, ReplayError};

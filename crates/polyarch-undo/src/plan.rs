@@ -37,6 +37,13 @@ pub(crate) enum Revert {
     Edit(Vec<Action>),
     /// A delete of a counter that still has this value.
     Reset(Bytes),
+    /// A put of a counter that still has the value `live`. An increment would also add to a put that has yet to arrive, so
+    /// only a counter that keeps changing gets the `difference` instead.
+    Put {
+        live: Option<Bytes>,
+        wanted: i128,
+        difference: i64,
+    },
     Scripts(Vec<Script>),
     /// An import of the old stream.
     Stream,
@@ -327,15 +334,18 @@ fn set(differences: &[Difference<'_>]) -> Revert {
     Revert::Edit(adds.chain(removed.chunks(ELEMENTS_MAX).map(|elements| Action::Remove(elements.to_vec()))).collect())
 }
 
-fn counter(key: &KeyHistory, Difference { live, wanted, .. }: &Difference<'_>) -> Result<Revert, Unsafe> {
+fn counter(key: &KeyHistory, Difference { cell, live, wanted, .. }: &Difference<'_>) -> Result<Revert, Unsafe> {
     if key.later.has_other_undo {
         return Err(Unsafe::OtherUndo);
     }
     let number = |values| first(values).and_then(|text| str::from_utf8(text).ok()?.parse::<i128>().ok());
     let Some(wanted) = number(wanted) else { return Ok(Revert::Reset(first(live).cloned().unwrap_or_default())) };
     // The next round adds the rest of a larger amount.
-    let amount = wanted.saturating_sub(number(live).unwrap_or(0)).clamp(i64::MIN.into(), i64::MAX.into());
-    Ok(Revert::Edit(vec![Action::Increment(amount as i64)]))
+    let difference = wanted.saturating_sub(number(live).unwrap_or(0)).clamp(i64::MIN.into(), i64::MAX.into()) as i64;
+    if cell.wanted.as_ref().is_some_and(|wanted| wanted.record.unnamed() != cell.live.unnamed()) {
+        return Ok(Revert::Put { live: first(live).cloned(), wanted, difference });
+    }
+    Ok(Revert::Edit(vec![Action::Increment(difference)]))
 }
 
 fn redis(key: &KeyHistory, differences: &[Difference<'_>], deadlines: Deadlines) -> Result<Revert, Unsafe> {

@@ -71,7 +71,9 @@ impl KeyHistory {
         if others(&cell.live).iter().any(|dot| replaced.contains(dot)) {
             return None;
         }
-        let spared = others(wanted);
+        let mut spared = others(wanted);
+        // A `replace` that was concurrent with the mistake still had the old values.
+        spared.retain(|dot| !replaced.contains(dot));
         let mut record = Record::clone(wanted);
         record.retain_siblings(|path, one| path.as_str() != expiry::FIELD && spared.contains(&one.dot));
         Some(SparedValues { record, had_deadline: wanted.has_expiry() || cell.live.has_expiry() })

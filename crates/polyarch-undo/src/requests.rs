@@ -20,7 +20,8 @@ use crate::script::Script;
 
 /// The most times that a key is planned and written.
 pub const ROUNDS_MAX: usize = 10;
-/// From this round on, a change of another field does not delay the revert of a document.
+/// From this round on, a change of another field does not delay the revert of a document, nor an increment that of a
+/// counter.
 const BUSY_ROUND: usize = 3;
 
 /// What one round changes in one [unit](crate::Outcomes::units).
@@ -143,6 +144,13 @@ impl Commits<'_> {
             }
             (Revert::Reset(value), _) => {
                 vec![self.with_check(self.edit(Action::Delete, Supersede::Held), Check::Value(value))]
+            }
+            (Revert::Put { difference, .. }, _) if self.round >= BUSY_ROUND => {
+                vec![self.edit(Action::Increment(difference), Supersede::Held)]
+            }
+            (Revert::Put { live, wanted, .. }, _) => {
+                let put = self.edit(Action::Put(wanted.to_string().into()), Supersede::Held);
+                vec![self.with_check(put, live.map_or(Check::Absent, Check::Value))]
             }
             _ => Vec::new(),
         }

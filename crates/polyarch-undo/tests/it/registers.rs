@@ -128,6 +128,7 @@ fn a_later_plain_put_replaces_only_the_old_value_of_its_writer() {
     expect(Mv, &format!("{deleted}; @2 put new"), "kept: new one two");
     expect(Mv, &format!("{deleted}; @1 save new"), "kept: new");
     expect(Mv, "put one; bad put wrong; sync; @1 replace put new", "kept: new");
+    expect(Mv, "put one; sync; bad delete; @1 replace put new", "kept: new");
     expect(Mv, "put one ttl 5h; bad delete; sync; @1 put new", "unresolved: new");
 }
 
@@ -151,6 +152,13 @@ fn increments_add_to_the_put_that_wins_without_the_mistake() {
     expect(Counter, "bad put 5", "reverted: absent");
     expect(Counter, "put 10; @1 bad put 50", "reverted: 10");
     expect(Counter, "put 10; @1 put 20; sync; bad increment 1", "reverted: 20");
+}
+
+#[test]
+fn the_revert_of_a_put_does_not_add_to_a_put_that_arrives_later() {
+    let mut case = Case::new(Counter);
+    case.run("put 10; sync; bad put 100; @1 put 50").force_undo(0);
+    assert!(matches!(&*case.read(), "10" | "50"), "{}", case.read());
 }
 
 #[test]
