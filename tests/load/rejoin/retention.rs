@@ -1,5 +1,5 @@
 //! A member that never rejoins. The disk use of the others grows neither with the writes that it misses nor with
-//! deleted data.
+//! keys that are written and deleted again.
 
 use serde_json::Value;
 

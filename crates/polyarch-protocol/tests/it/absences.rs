@@ -88,8 +88,8 @@ fn a_brief_link_with_any_member_ends_the_absence_also_if_that_member_restarts() 
     let mut cluster = during_long_absence();
     cluster.isolate(&[0]);
     cluster.commit(1, with_ttl(put_of("l/k", "v"), "l/k", Some(5_000))).unwrap();
+    // The link is gone before the next tick.
     cluster.link(1, 2);
-    cluster.run_ms(2_000);
     cluster.unlink_between(1, 2);
     assert!(cluster.nodes[2].commit(with_ttl(Commit::default(), "l/k", None)).unwrap().dot.is_some());
     cluster.crash(1);

@@ -251,6 +251,7 @@ impl<S: Storage> Replica<S> {
                 let is_refused = self.refuse_removed(link);
                 if !is_refused {
                     self.with_linker(|linker| linker.admit(link, boot_id, now));
+                    self.end_absences(now);
                 }
             }
             Received::Removed { by, because } => self.hold_as_removed(by, &because, now),

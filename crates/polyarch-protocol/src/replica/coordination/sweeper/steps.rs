@@ -87,7 +87,8 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Deletes the record of each absent member that can have received keys from this node, or that responds again.
-    fn end_absences(&mut self, now: Now) {
+    /// It runs when a link is established, so that the delete is in the log before the link carries a key.
+    pub(in crate::replica) fn end_absences(&mut self, now: Now) {
         let linked = std::mem::take(&mut self.peers.newly_linked);
         linked.iter().for_each(|server_id| self.coordination.sweep.absences.note_return(*server_id));
         // A route counts too, because a member of 0.9.0 on it leaves the record.
