@@ -161,6 +161,9 @@ fn no_write_is_lost_by_default() {
     a_writer_is_a_login_and_a_home(&sites);
     an_old_context_in_lww_keeps_the_unread_value(&sites);
     a_plain_put_of_a_document_keeps_a_sale(&sites);
+    a_condition_that_the_key_exists_is_no_read(&sites);
+    each_sibling_has_its_own_deadline(&sites);
+    an_import_restores_more_siblings_than_a_put_may_add(&sites);
     a_delete_in_lww_competes_by_its_time(&sites);
     a_reader_of_mv_sees_a_concurrent_delete(&sites);
     an_expired_value_keeps_its_key_absent(&sites);
@@ -234,6 +237,47 @@ fn a_plain_put_of_a_document_keeps_a_sale(sites: &Sites) {
         product.put(1, repriced, With::Replace);
         assert_eq!(product.values(1), [repriced]);
     }
+}
+
+fn a_condition_that_the_key_exists_is_no_read(sites: &Sites) {
+    let if_present = sites.admin(1).with("If-Match", "*");
+    let cart = "/keyspaces/mv/keys/present";
+    if_present.put(cart, "early").fails(412, "changed");
+    sites.admin(2).put(cart, "other").ok();
+    sites.converge();
+    if_present.put(cart, "own").ok();
+    if_present.call("DELETE", cart, "").fails(400, "context");
+    assert_eq!(sites.admin(1).values(cart), ["other", "own"]);
+
+    sites.cluster.at(1, r#"put doc present {"stock":10}"#).ok();
+    sites.cluster.at(1, "increment doc present -3 --field /stock").ok();
+    if_present.put("/keyspaces/doc/keys/present", r#"{"stock":10}"#).fails(400, "context");
+}
+
+fn each_sibling_has_its_own_deadline(sites: &Sites) {
+    let timed = |siblings: &Value, member: &str| -> Vec<String> {
+        let timed = siblings.as_array().unwrap().iter().filter(|sibling| sibling[member].is_u64());
+        timed.map(|sibling| text(&sibling["value"]).to_owned()).collect()
+    };
+    sites.cluster.at(1, "keyspace create timed --kind mv --write-concern all").ok();
+    sites.cluster.at(1, "put timed k code --ttl 1h").ok();
+    sites.cluster.at(2, "put timed k permanent").ok();
+    sites.converge();
+    let read = sites.admin(1).get("/keyspaces/timed/keys/k").ok();
+    assert_eq!((timed(&read["siblings"], "expires_ms"), &read["expires_ms"]), (vec!["code".to_owned()], &Value::Null));
+    let exported = sites.cluster.at(1, "export timed").ok();
+    assert_eq!(timed(&exported.json()["siblings"], "deadline_ms"), ["code"]);
+
+    // An edited line keeps the GTID of the exported value.
+    sites.cluster.at_with_input(1, "import timed -", exported.text().replace("permanent", "edited").as_bytes()).ok();
+    assert!(sites.admin(1).values("/keyspaces/timed/keys/k").iter().any(|value| value == "edited"));
+}
+
+fn an_import_restores_more_siblings_than_a_put_may_add(sites: &Sites) {
+    let sibling = |seq| json!({"value": format!("v{seq}"), "gtid": format!("9-00000001:{seq}"), "hlc": "1.0"});
+    let line = json!({"key": "crowded", "siblings": (1..=130).map(sibling).collect::<Vec<_>>()});
+    sites.cluster.at_with_input(1, "import timed -", line.to_string().as_bytes()).ok();
+    assert_eq!(sites.admin(1).values("/keyspaces/timed/keys/crowded").len(), 130);
 }
 
 fn a_delete_in_lww_competes_by_its_time(sites: &Sites) {

@@ -98,8 +98,8 @@ export class Siblings<T, R extends T = T> extends Register<T, R[]> {
     /**
      * Replaces the siblings that `merge` received with its result, and keeps those that were written since.
      *
-     * Without `ttl`, the key keeps its deadline. If the key is then deleted or expires before the write, `merge` runs
-     * again on a new read, until the timeout.
+     * Without `ttl`, the key keeps its deadline. If the siblings are replaced, deleted or expire before the write,
+     * `merge` runs again on a new read, until the timeout.
      *
      * Throws `RejectedError` in an `lww` keyspace that is not certified, because `merge` would not receive all values.
      */

@@ -40,9 +40,11 @@ export interface Change {
 
 /** The values and the deadline of a key when its change was delivered. An absent key has no values. */
 export interface Current {
-    /** `undefined` if the node could not send them. Read the key then. */
+    /** `undefined` if the node could not send them. Remove the key from a cache then. */
     values?: Data[];
     expiresAt?: Date;
+    /** The deadline of each value. A sibling of an `mv` key can expire before the key. */
+    deadlines?: (Date | undefined)[];
 }
 
 export function watch(transport: Transport, keyspace: string, options: WatchOptions): AsyncGenerator<WatchEvent> {
@@ -78,5 +80,7 @@ function changeOf(change: ChangeObject): Change {
 
 function currentOf({ siblings, expires_ms, omitted }: CurrentObject): Current {
     if (omitted) return {};
-    return { values: siblings.map(valueOf), expiresAt: expires_ms ? new Date(expires_ms) : undefined };
+    const dateOf = (ms?: number | null): Date | undefined => (ms ? new Date(ms) : undefined);
+    const deadlines = siblings.map((sibling) => dateOf(sibling.expires_ms ?? expires_ms));
+    return { values: siblings.map(valueOf), expiresAt: dateOf(expires_ms), deadlines };
 }

@@ -11,6 +11,7 @@ export interface ValueText {
 }
 
 export interface SiblingObject extends ValueText {
+    expires_ms?: number | null;
     gtid: string;
     hlc: string;
     server_id: number;

@@ -309,7 +309,7 @@ describe('a client', () => {
         await db.withOptions({ writeConcern: 'all' }).documents('watched').put('a', { n: 1 });
         const second = watched.watch({ after: cursor });
         assert.equal((await second.next()).value.kind, 'ready');
-        const current = { values: ['{"n":1}'], expiresAt: undefined };
+        const current = { values: ['{"n":1}'], expiresAt: undefined, deadlines: [undefined] };
         const change = { op: 'put', key: 'a', field: '/n', value: '1', supersedes: [], current };
         assert.deepEqual((await second.next()).value.changes, [change]);
         await db.dropKeyspace('watched');

@@ -182,6 +182,19 @@ describe('a register', () => {
         assert.ok(deletion.supersedes.includes(winner.gtid));
     });
 
+    it('is watched with the deadline of each sibling', async (context) => {
+        const codes = near.siblings('mv', text);
+        await codes.put('timed', 'brief', { ttl: 600 });
+        const deadline = await codes.expiresAt('timed');
+        const events = codes.watch({ prefix: 'timed' });
+        context.after(() => events.return());
+        await events.next();
+        await far.siblings('mv', text).put('timed', 'permanent');
+        const { values, deadlines } = (await events.next()).value.changes[0].current;
+        assert.deepEqual(deadlines, values.map((value) => (value === 'brief' ? deadline : undefined)));
+        assert.equal(values.length, 2);
+    });
+
     it('is watched through an unknown operation', async (context) => {
         const rename = (chunk, output) => output.enqueue(chunk.replace('"op":"put"', '"op":"future"'));
         const renaming = async (url, init) => {

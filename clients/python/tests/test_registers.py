@@ -184,6 +184,18 @@ def test_a_watch_that_receives_a_loser_has_the_winner(dev, near, far, key):
     assert winner.gtid in delete.supersedes
 
 
+def test_a_watch_has_the_deadline_of_each_sibling(near, far, key):
+    codes = near.siblings("mv", str)
+    codes.put(key, "brief", ttl=600)
+    deadline = codes.expires_at(key)
+    events = codes.watch(key)
+    assert next(events).kind == "ready"
+    far.siblings("mv", str).put(key, "permanent")
+    (change,) = next(events).changes
+    deadlines = dict(zip(change.current.values, change.current.deadlines, strict=True))
+    assert (deadlines, change.current.expires_at) == ({b"brief": deadline, b"permanent": None}, None)
+
+
 def test_omitted_values_do_not_look_like_an_absent_key():
     assert streams.current_of({"siblings": [], "omitted": True}).values is None
 

@@ -80,7 +80,7 @@ impl Diagnosis {
                 counted(self.routing.misrouted_conflicts, "conflict")
             ),
             false if self.has_only_normal_siblings() => {
-                "concurrent writes, which are normal in an mv keyspace; no conflict was still open after ten minutes"
+                "concurrent writes, which are normal in an mv keyspace; no conflict has stayed open for ten minutes"
                     .to_owned()
             }
             false => self.rate.cause.to_string(),

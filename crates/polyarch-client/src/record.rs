@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::SealedContext;
+use polyarch_crdt::{Dot, SealedContext};
 use polyarch_model::api::documents::{DeleteView, OpenConflict, RecordRead};
 use polyarch_model::api::{RecordView, SiblingView, Supersede};
 
@@ -19,6 +19,7 @@ pub struct Record {
     view: RecordView,
     conflicts: Vec<OpenConflict>,
     deletes: Vec<DeleteView>,
+    early_deadlines: Vec<(Dot, u64)>,
 }
 
 /// A single value was requested from a record that has several. [`Record::values`] returns them all.
@@ -32,8 +33,9 @@ pub struct MultipleValues {
 
 impl Record {
     /// Returns `None` if the view has no value.
-    pub(crate) fn of(RecordRead { view, conflicts, deletes, .. }: RecordRead) -> Option<Self> {
-        (!view.siblings.is_empty()).then(|| Self { view, conflicts: conflicts.unwrap_or_default(), deletes })
+    pub(crate) fn of(RecordRead { view, conflicts, deletes, early_deadlines, .. }: RecordRead) -> Option<Self> {
+        let conflicts = conflicts.unwrap_or_default();
+        (!view.siblings.is_empty()).then_some(Self { view, conflicts, deletes, early_deadlines })
     }
 
     /// All values with their GTIDs and HLC timestamps, in GTID order.
@@ -77,6 +79,11 @@ impl Record {
     /// Empty for the other kinds. [`is_conflict`](Self::is_conflict) compares only the values.
     pub fn deletes(&self) -> &[DeleteView] {
         &self.deletes
+    }
+
+    /// The deadline of a value of an `mv` key in Unix milliseconds, if it expires before the key does.
+    pub fn early_deadline_ms(&self, sibling: &SiblingView) -> Option<u64> {
+        self.early_deadlines.iter().find(|(dot, _)| *dot == sibling.dot).map(|(_, deadline_ms)| *deadline_ms)
     }
 
     /// The opaque context of this read, for the next write of the key.

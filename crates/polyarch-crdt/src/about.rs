@@ -35,6 +35,11 @@ impl Writer {
     }
 }
 
+/// Whether the value with this dot is a plain put of the writer whose new value stores `about`.
+pub fn has_same_writer(record: &Record, dot: Dot, about: &[u8]) -> bool {
+    decode(about).is_some() && siblings(record).iter().any(|stored| stored.dot == dot && stored.value == about)
+}
+
 /// The stored bytes for a value of this writer, or of nobody.
 pub(crate) fn encode(writer: Option<Writer>) -> Bytes {
     let mut bytes = Vec::with_capacity(2 + size_of::<WriterId>());

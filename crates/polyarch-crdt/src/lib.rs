@@ -59,4 +59,4 @@ pub use seeded::seeded_bug;
 #[cfg(feature = "seeded-bugs")]
 pub use seeded::{switch_on, switch_on_in_process};
 pub use token::{SessionToken, TokenError};
-pub use view::{lww, mv};
+pub use view::lww;

@@ -1,4 +1,4 @@
-//! The siblings of a field that each kind of keyspace returns. Views never change a record.
+//! The last writer among the siblings of a field.
 
 use crate::{Sibling, seeded_bug};
 
@@ -11,9 +11,4 @@ pub fn lww(siblings: &[Sibling]) -> Option<&Sibling> {
         return siblings.iter().rev().max_by_key(|sibling| sibling.hlc);
     }
     siblings.iter().max_by_key(|sibling| (sibling.hlc, sibling.dot))
-}
-
-/// Multi-value: every sibling, in the order of their dots.
-pub fn mv(siblings: &[Sibling]) -> &[Sibling] {
-    siblings
 }

@@ -223,8 +223,9 @@ fn parameter(name: &str, place: &str) -> Value {
              whose put without a context replaces only its own earlier ones in an `mv` keyspace. Default: this node."
         }
         UPDATE => {
-            "The write was computed from a read of its keys. An `lww` keyspace rejects it, unless the keyspace is \
-             certified, or the key is owned and the write has a condition."
+            "The write was computed from a read of its keys. With a context, the status is 412 if the values of that \
+             read are gone. Without `ttl`, a key keeps its deadline. An `lww` keyspace rejects the write, unless the \
+             keyspace is certified, or the key is owned and the write has a condition."
         }
         CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
         IDEMPOTENCY => "A UUIDv7. The write takes effect once, however often it is sent within 10 minutes.",

@@ -257,6 +257,7 @@ impl Frontier {
                 meets_shape,
                 meets_shape_of_others,
                 left_alone,
+                overwrites_own: outcome.siblings > 1 && ledger::overwrites_own_value(&write_set.changes[at..], record),
                 settles_shape: settled_shapes.contains(&at),
                 increments: &increments,
                 had_merged_scores,

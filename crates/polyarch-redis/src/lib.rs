@@ -48,7 +48,7 @@ pub use index::Indexes;
 pub use invocation::Invocation;
 pub use notifications::{EventChannel, EventClass, EventFlags, EventKind, KeyChanges, KeyEvent, KeyState};
 pub use records::cell::parse_integer;
-pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
+pub use records::conflicts::{as_listed, hides_increments, increments};
 pub use records::draft::Draft;
 pub use records::name::{NAME_BYTES_MAX, is_long_name};
 pub use records::part::Part;

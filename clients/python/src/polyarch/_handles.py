@@ -300,8 +300,8 @@ class Siblings(Register[F, T, list[T]]):
     def update(self, key: Key, merge: Callable[[list[T]], T], *, ttl: float | None = None) -> Steps[T]:
         """Replaces the key's siblings with the result of `merge`. An absent key has none.
 
-        Without `ttl`, the key keeps its deadline. If the key is then deleted or expires before the write, `merge` runs
-        again on a new read, until the timeout.
+        Without `ttl`, the key keeps its deadline. If the siblings are replaced, deleted or expire before the write,
+        `merge` runs again on a new read, until the timeout.
 
         Raises `Rejected` in an `lww` keyspace that is not certified, because `merge` would not receive all values.
         """

@@ -200,6 +200,13 @@ impl<'r> Register<'r> {
         self.shown(kind).map(|value| self.deadlines.get(value.dot)).max()
     }
 
+    /// The values that expire before the last one, each with its deadline.
+    pub fn early_deadlines(&self) -> impl Iterator<Item = (Dot, u64)> {
+        let deadlines = || self.entries.iter().filter(|one| one.is_value()).map(|one| (one.dot(), one.deadline_ms));
+        let last_ms = deadlines().map(|(_, deadline_ms)| deadline_ms).max();
+        deadlines().filter(move |(_, deadline_ms)| Some(*deadline_ms) < last_ms)
+    }
+
     /// The context of a read, as conditions compare it. That of an absent key is empty.
     pub fn context(&self) -> CausalContext {
         if self.is_absent() {

@@ -42,7 +42,11 @@ pub enum Life {
     New,
     /// It stays in those of the values that were read, and takes the deadline of that read.
     Read,
-    /// It stays in those of all values that it replaces, and takes their latest deadline.
+    /// As [`Life::Read`], for a client that can read again. Its values must still be there, because a put after a delete
+    /// looks like an overwrite.
+    Updated,
+    /// It stays in that of the value that it repeats, or else in those of all that it replaces, and takes their latest
+    /// deadline.
     Resolved,
 }
 
@@ -65,7 +69,7 @@ pub struct Write<'a> {
     pub is_shared: bool,
 }
 
-/// The values that an update has read were deleted or have expired, or were replaced while they had a deadline.
+/// The values that a write has read are gone, and their lives may have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outdated;
 
@@ -216,20 +220,17 @@ impl<'r> Register<'r> {
         let shown = || self.shown(put.kind).map(|value| value.dot);
         let mut parents: Vec<Dot> = match put.life {
             Life::New => return Ok(None),
-            Life::Read => shown().filter(is_replaced).collect(),
-            Life::Resolved => {
-                let unexpired = self.siblings(|entry| matches!(entry.state, State::Value | State::Hidden));
-                unexpired.map(|value| value.dot).filter(is_replaced).collect()
-            }
+            Life::Read | Life::Updated => shown().filter(is_replaced).collect(),
+            Life::Resolved => self.resolved(put, replaced),
         };
         if parents.is_empty() {
-            if let (Life::Read, Replaces::Read { context, is_ahead, .. }) = (put.life, put.replaces) {
+            if let (Life::Read | Life::Updated, Replaces::Read { context, is_ahead, .. }) = (put.life, put.replaces) {
                 let deadline_ms = context.register().deadline_ms.unwrap_or(NEVER);
                 // The deadline of a replaced value can have changed since the read.
                 let is_replaced_here = !context.is_empty() && !is_ahead;
                 let has_expired = self.entries.iter().any(|entry| entry.has_expired() && has(replaced, entry.dot()));
-                let has_ended = is_replaced_here && (self.is_absent() || has_expired || deadline_ms != NEVER);
-                if has_ended || deadline_ms <= self.now_ms {
+                let can_continue = put.life == Life::Read && deadline_ms == NEVER && !self.is_absent() && !has_expired;
+                if (is_replaced_here && !can_continue) || deadline_ms <= self.now_ms {
                     return Err(Outdated);
                 }
                 return Ok(Some((deadline_ms, context.iter().collect())));
@@ -238,6 +239,15 @@ impl<'r> Register<'r> {
         }
         let deadline_ms = parents.iter().map(|dot| self.deadlines.get(*dot)).max();
         Ok(deadline_ms.map(|deadline_ms| (deadline_ms, parents)))
+    }
+
+    /// The values that a resolution continues: the one that it chooses, or else all that it replaces.
+    fn resolved(&self, put: &Write<'_>, replaced: &[Dot]) -> Vec<Dot> {
+        let unexpired = self.siblings(|entry| matches!(entry.state, State::Value | State::Hidden));
+        let (chosen, others): (Vec<_>, Vec<_>) =
+            unexpired.filter(|one| has(replaced, one.dot)).partition(|one| put.value.as_ref() == Some(&one.value));
+        let continued = if chosen.is_empty() { others } else { chosen };
+        continued.into_iter().map(|value| value.dot).collect()
     }
 
     fn renewal(&self, kind: Kind, deadline_ms: Option<u64>, replaced: &[Dot]) -> Option<NewExpiry> {

@@ -1,6 +1,6 @@
 //! What `lww` and `mv` return for the same record.
 
-use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Sibling, lww, mv};
+use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Sibling, lww};
 use proptest::prelude::*;
 
 use crate::support::{Change, State, WriteSet, cases, dot, value};
@@ -34,14 +34,14 @@ proptest! {
     }
 
     #[test]
-    fn mv_returns_every_sibling_once_in_the_order_of_dots(siblings in siblings()) {
+    fn a_record_has_every_sibling_once_in_the_order_of_dots(siblings in siblings()) {
         let mut state = State::default();
         for sibling in &siblings {
             // Each is the first write of its own origin.
             write(&mut state, Dot::new(sibling.dot.origin, 1), sibling.hlc, &[], Some(b"v"));
         }
         let record = state.record("a");
-        let shown: Vec<_> = mv(record.siblings(&FieldPath::from("x"))).iter().map(|s| s.dot.origin).collect();
+        let shown: Vec<_> = record.siblings(&FieldPath::from("x")).iter().map(|s| s.dot.origin).collect();
         let mut expected: Vec<_> = siblings.iter().map(|s| s.dot.origin).collect();
         expected.sort();
         prop_assert_eq!(shown, expected);

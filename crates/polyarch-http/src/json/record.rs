@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_model::api::documents::DeleteView;
+use polyarch_model::api::documents::{DeleteView, RecordRead};
 use polyarch_model::api::edit::{ExplainedField, FieldOutcome};
 use polyarch_model::api::{FieldRulesView, SiblingView};
 use polyarch_model::cluster::catalog::FieldRule;
@@ -75,6 +75,20 @@ pub struct SiblingObject {
     hlc: String,
     /// The member that accepted the write.
     server_id: u32,
+    /// The deadline in Unix milliseconds, if this value of an `mv` key expires before the key does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+}
+
+impl SiblingObject {
+    /// The values of a read.
+    pub(crate) fn all(read: &RecordRead) -> Vec<Self> {
+        let object = |sibling: &SiblingView| {
+            let early = read.early_deadlines.iter().find(|(dot, _)| *dot == sibling.dot);
+            Self { expires_ms: early.map(|(_, deadline_ms)| *deadline_ms), ..sibling.into() }
+        };
+        read.view.siblings.iter().map(object).collect()
+    }
 }
 
 impl From<&SiblingView> for SiblingObject {
@@ -84,6 +98,7 @@ impl From<&SiblingView> for SiblingObject {
             gtid: sibling.dot.to_string(),
             hlc: sibling.hlc.to_string(),
             server_id: sibling.dot.origin.server_id,
+            expires_ms: None,
         }
     }
 }

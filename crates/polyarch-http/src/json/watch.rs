@@ -102,7 +102,7 @@ impl From<&Current> for CurrentObject {
         };
         let read = &record.read;
         Self {
-            siblings: read.view.siblings.iter().map(SiblingObject::from).collect(),
+            siblings: SiblingObject::all(read),
             deletes: read.deletes.iter().map(DeleteObject::from).collect(),
             context: read.view.context.as_ref().map(|context| BASE64.encode(context.as_bytes())),
             expires_ms: record.deadline_ms,

@@ -138,7 +138,7 @@ async fn get_conflict(call: Call) -> Reply {
     // The context is read first, so that it covers no live value that the reviewer does not see.
     let read = reads::get(&call, &place, true).await?;
     let explanation = reads::explain(&call, &place).await?;
-    let record = Record::of(&call, &place, &read.view, Some(&explanation)).await?.with_deletes(&read);
+    let record = Record::of(&call, &place, &read, Some(&explanation)).await?;
     let (mut page, mut lookups) = (newest(&call, query_of(&place, &ConflictState::ALL)).await?, 0..LOOKUPS_MAX);
     for conflict in &mut page.conflicts {
         for value in &mut conflict.values {

@@ -58,21 +58,17 @@ impl Record {
     pub(super) async fn of(
         call: &Call,
         place: &KeyspaceKey,
-        view: &RecordView,
+        read: &RecordRead,
         explanation: Option<&Explanation>,
     ) -> Result<Self, Problem> {
         Ok(Self {
             key: KeyText::of(&place.key),
-            siblings: view.siblings.iter().map(SiblingObject::from).collect(),
-            deletes: Vec::new(),
-            context: context_text(view),
-            expires_ms: deadline(call, place, view).await?,
+            siblings: SiblingObject::all(read),
+            deletes: read.deletes.iter().map(DeleteObject::from).collect(),
+            context: context_text(&read.view),
+            expires_ms: deadline(call, place, &read.view).await?,
             fields: explanation.map(explained_fields),
         })
-    }
-
-    pub(super) fn with_deletes(self, read: &RecordRead) -> Self {
-        Self { deletes: read.deletes.iter().map(DeleteObject::from).collect(), ..self }
     }
 }
 
@@ -107,7 +103,7 @@ async fn push_read(
         let expires_ms = deadline(call, place, &read.view).await?;
         return items.extend_last(&LeanRecordEnd { expires_ms, fields: explanation.map(explained_fields) });
     }
-    let mut record = Record::of(call, place, &read.view, explanation).await?.with_deletes(read);
+    let mut record = Record::of(call, place, read, explanation).await?;
     record.context.take_if(|_| !form.has_contexts);
     items.push(&ReadObject { record, document: read.into() })
 }

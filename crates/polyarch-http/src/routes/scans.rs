@@ -71,7 +71,7 @@ impl ListedKey {
     pub(super) fn of(key: &[u8], read: Option<&RecordRead>, form: Form) -> Self {
         Self {
             key: KeyText::of(key),
-            siblings: read.into_iter().flat_map(|read| &read.view.siblings).map(SiblingObject::from).collect(),
+            siblings: read.map(SiblingObject::all).unwrap_or_default(),
             deletes: read.into_iter().flat_map(|read| &read.deletes).map(DeleteObject::from).collect(),
             context: read.filter(|_| form.has_contexts).and_then(|read| reads::context_text(&read.view)),
             document: read.map(DocumentObject::from).unwrap_or_default(),

@@ -19,7 +19,7 @@ use crate::media;
 use crate::openapi::{CONCERN, CONTEXT, DECIDING_MEMBER, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH, LOCAL, UPDATE};
 use crate::problem::Problem;
 
-/// How often a write with `If-Match: *` is tried while others change the key.
+/// How often a write with `If-Match: *` is tried while others change the key, until the upgrade is finished.
 const ATTEMPTS_MAX: usize = 16;
 
 pub(super) fn router() -> OpenApiRouter {
@@ -262,6 +262,9 @@ async fn write_key(call: &Call, place: KeyspaceKey, commit: Commit) -> Reply {
     match (call.header(IF_MATCH)?, call.header(IF_NONE_MATCH)?) {
         (None, None) => write(call, request(commit)).await,
         (None, Some("*")) => write(call, conditional(call, commit, place, Check::Absent)?).await,
+        (Some("*"), None) if call.connector().is_upgrade_finished() => {
+            write(call, conditional(call, commit, place, Check::Present)?).await
+        }
         // Boxed, so that the future of a plain write stays small.
         (Some(tags), None) => Box::pin(write_if_matching(call, place, commit, tags)).await,
         (_, Some(_)) => Err(invalid(IF_NONE_MATCH, "a write accepts only `*`, and only without `If-Match`")),

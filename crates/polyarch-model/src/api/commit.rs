@@ -36,7 +36,8 @@ pub struct Commit {
     /// Whether an error that some of the edits cause is wrapped in [`Refusal::InBatch`](crate::api::Refusal::InBatch).
     pub names_edits: bool,
     /// Whether a client's function has computed the values from those of a read. An `lww` keyspace rejects that if a concurrent
-    /// value could stay hidden from the function.
+    /// value could stay hidden from the function. The put of a register keeps the deadline, unless the commit states one, and
+    /// is [`Outdated`](crate::api::Refusal::Outdated) if the values of its context are gone.
     pub is_update: bool,
 }
 
@@ -83,6 +84,11 @@ impl Commit {
         self.expiries.is_empty() && self.edits.iter().all(Edit::only_deletes)
     }
 
+    /// Whether it has a condition that release 0.9.0 cannot read.
+    pub fn has_new_check(&self) -> bool {
+        self.conditions.iter().any(|condition| condition.check == Check::Present)
+    }
+
     /// All keys that the commit reads or writes, each with its keyspace.
     pub fn keys(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         let edits = self.edits.iter().map(|edit| (&*edit.keyspace, &edit.key));
@@ -114,6 +120,15 @@ pub enum Check {
     /// The key has this value and no conflicting one. Documents are compared as JSON and counters as numbers. Not for
     /// sets.
     Value(Bytes),
+    /// The key has a value. It needs a finished upgrade.
+    Present,
+}
+
+impl Check {
+    /// Whether the writer knows the key's values if the check holds.
+    pub fn compares_values(&self) -> bool {
+        matches!(self, Self::Unchanged(_) | Self::Value(_))
+    }
 }
 
 /// A new time to live for one key of an `lww`, `mv` or `doc` keyspace. It has no effect on an absent key.

@@ -45,6 +45,9 @@ pub struct RecordRead {
     /// them. An absent key has none.
     #[serde(deserialize_with = "crate::codec::large_items")]
     pub deletes: Vec<DeleteView>,
+    /// The values of an `mv` key that expire before the key does, each with its deadline in Unix milliseconds.
+    #[serde(deserialize_with = "crate::codec::large_items")]
+    pub early_deadlines: Vec<(Dot, u64)>,
 }
 
 /// A delete that has not seen all values of its key.
@@ -77,6 +80,12 @@ impl RecordRead {
         Self { deletes, ..self }
     }
 
+    /// Adds the deadlines of the values that expire before their key.
+    #[must_use]
+    pub fn with_early_deadlines(self, early_deadlines: Vec<(Dot, u64)>) -> Self {
+        Self { early_deadlines, ..self }
+    }
+
     /// The edits of a resolution that discards all remnants, and changes nothing that the read returned.
     pub fn discarding(&self) -> Vec<FieldEdit> {
         let shown = self.view.siblings.first().map(|shown| document::read(&shown.value));
@@ -99,6 +108,6 @@ impl RecordRead {
 
 impl From<RecordView> for RecordRead {
     fn from(view: RecordView) -> Self {
-        Self { view, conflicts: None, remnants: Vec::new(), deletes: Vec::new() }
+        Self { view, conflicts: None, remnants: Vec::new(), deletes: Vec::new(), early_deadlines: Vec::new() }
     }
 }

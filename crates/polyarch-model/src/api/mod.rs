@@ -82,6 +82,15 @@ impl Supersede {
     pub fn is_all(&self) -> bool {
         matches!(self, Self::Shown(context) if context.as_bytes() == Self::ALL)
     }
+
+    /// The context that names the values. [`Supersede::all`] has none.
+    #[inline]
+    pub fn context(&self) -> Option<&SealedContext> {
+        match self {
+            Self::Shown(context) if !self.is_all() => Some(context),
+            _ => None,
+        }
+    }
 }
 
 /// A request for a page of records.

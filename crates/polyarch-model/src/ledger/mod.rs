@@ -22,7 +22,7 @@
 //! Two kinds of values are recorded under their own GTIDs: a value that arrives after the write that resolved its
 //! conflict, and a sibling that is superseded singly or remains as the only one. Such an entry is not a conflict; it
 //! supplies the value to entries that refer to it. So **a node that has returned siblings keeps their values**, within
-//! a quota (`replica/conflicts/quota.rs`). A value that a third write superseded before the resolution is looked up
+//! a quota (`replica/conflicts/quota.rs`), unless their own writer overwrites them. A value that a third write superseded before the resolution is looked up
 //! among the recently overwritten values (`recent_values.rs`), and is otherwise recorded by its GTID only. A reader of
 //! the ledger then finds the value in another entry of the record, in the log, or on another member.
 //!
@@ -55,8 +55,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::document::{elements, sums};
-use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
-use polyarch_redis::{Place, with_hidden_increments};
+use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, about, seeded_bug};
+use polyarch_redis::{Place, as_listed};
 
 use crate::ledger::pending::{LedgerNotes, SettledField, Values};
 use crate::ledger::recent_values::RecentValues;
@@ -263,7 +263,7 @@ pub struct OpenEntry {
 impl OpenEntry {
     /// The entry for a record in a client keyspace.
     pub fn of(record: &Record) -> Option<Self> {
-        let record = with_hidden_increments(record);
+        let record = as_listed(record);
         let (record, _) = sums::folded(&record);
         let latest = record.contested().flat_map(Field::siblings).max_by_key(|sibling| (sibling.hlc, sibling.dot))?;
         Some(Self { dot: latest.dot, hlc: latest.hlc })
@@ -307,6 +307,8 @@ pub(crate) struct AppliedChange<'a> {
     pub(crate) meets_shape_of_others: bool,
     /// The only sibling that the change left. The write that supersedes it will not know that it had siblings.
     pub(crate) left_alone: Option<Sibling>,
+    /// As [`overwrites_own_value`].
+    pub(crate) overwrites_own: bool,
     /// Whether another change of the write set supersedes such a shape ([`settled_shapes`]), or marks the field as part
     /// of a remnant.
     pub(crate) settles_shape: bool,
@@ -400,7 +402,8 @@ impl AppliedChange<'_> {
         }
         let Self { key, write_set, change, .. } = *self;
         let was_contested = self.siblings_before() > 1 || self.meets_shape_of_others;
-        let replaced_alone = self.outcome.dropped.first().filter(|_| was_contested && !self.settles());
+        let replaced_alone =
+            self.outcome.dropped.first().filter(|_| was_contested && !self.settles() && !self.overwrites_own);
         for value in replaced_alone.into_iter().chain(&self.left_alone) {
             if !is_element(key, &value.value) && keeps() && !seeded_bug("lone-value-unnoted") {
                 let (dot, hlc, path) = (value.dot, write_set.hlc, &change.field);
@@ -435,6 +438,17 @@ impl AppliedChange<'_> {
             settled.dedup_by_key(|sibling| sibling.dot);
         }
     }
+}
+
+/// Whether the first change replaces only an earlier plain put of its own writer. That is the normal use of an `mv` key with
+/// several writers, so copies of such values would push the real losers out of the ledger.
+pub(crate) fn overwrites_own_value(changes: &[Change], record: &Record) -> bool {
+    let [change, rest @ ..] = changes else { return false };
+    let [replaced] = change.supersedes[..] else { return false };
+    // The writer follows the value, or else the list of its outlived values.
+    let mut of_key = rest.iter().take(2).filter(|next| next.keyspace == change.keyspace && next.key == change.key);
+    let writer = of_key.find(|next| next.field.as_str() == about::FIELD).and_then(|next| next.effect.value());
+    writer.is_some_and(|writer| about::has_same_writer(record, replaced, writer))
 }
 
 /// Whether the ledger gets an entry for these changes of a write set.

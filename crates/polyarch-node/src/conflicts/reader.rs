@@ -222,7 +222,7 @@ impl<'a> ConflictReader<'a> {
 
     /// Collects the conflicting fields and the remnants of a record.
     fn take_record(&mut self, key: &RecordKey, record: &Record) -> Result<(), Refusal> {
-        let record = redis::with_hidden_increments(record);
+        let record = redis::as_listed(record);
         let split = self.catalog.declarations(key.keyspace()).required.split(&record);
         let presented = document::with_conflicting_arrays(&split.kept);
         // No rule merges two forms of an array.

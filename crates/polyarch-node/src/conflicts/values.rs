@@ -28,7 +28,7 @@ const LOG_BYTES: usize = 1 << 20;
 pub(super) fn value_at(reads: &Reads, place: &Place, dot: Dot) -> Result<Option<(Hlc, Bytes)>, Refusal> {
     let record = reads.view.records.get(&place.key)?;
     let record = record.contenders(reads.view.time_for(&record));
-    let record = redis::with_hidden_increments(&record);
+    let record = redis::as_listed(&record);
     let (record, _) = document::sums::folded(&record);
     let live =
         record.siblings(&place.field).iter().find(|sibling| sibling.dot == dot).map(|live| value(&place.key, live));

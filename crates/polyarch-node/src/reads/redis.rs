@@ -86,7 +86,7 @@ pub(crate) fn redis_stats(view: &View, key: &RecordKey, record: &Record) -> Resu
         (stats.keys, stats.expiring_keys) = (1, u64::from(deadline != NEVER));
     }
     // Most records have one value and no conflict, and need no read of their head.
-    let is_contested = |record: &Record| polyarch_redis::with_hidden_increments(record).contested().next().is_some();
+    let is_contested = |record: &Record| polyarch_redis::as_listed(record).contested().next().is_some();
     let unexpired = is_contested(record).then(|| unexpired_redis_record(view, key, record)).transpose()?;
     let record = unexpired.as_ref().unwrap_or(record);
     let values: usize = record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.value.len()).sum();

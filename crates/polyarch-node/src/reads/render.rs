@@ -62,7 +62,8 @@ impl Renderer<'_> {
         if kind == Kind::Lww {
             return read;
         }
-        read.with_deletes(register.deletes().map(|marker| DeleteView { dot: marker.dot, hlc: marker.hlc }).collect())
+        let deletes = register.deletes().map(|marker| DeleteView { dot: marker.dot, hlc: marker.hlc });
+        read.with_deletes(deletes.collect()).with_early_deadlines(register.early_deadlines().collect())
     }
 
     /// Renders the summary of a Redis key.

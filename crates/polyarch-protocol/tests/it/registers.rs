@@ -174,6 +174,19 @@ fn a_plain_write_in_mv_replaces_only_the_plain_puts_of_its_login_and_home() {
 }
 
 #[test]
+fn a_writer_that_overwrites_its_value_beside_another_does_not_fill_the_ledger() {
+    let mut cluster = Cluster::connected(2);
+    cluster.commit(1, put_of("k", "other")).unwrap();
+    for _ in 0..10 {
+        cluster.commit(0, put_of("k", "own")).unwrap();
+    }
+    for node in &mut cluster.nodes {
+        assert_eq!(node.shown("k").len(), 2);
+        assert_eq!(settled_in_log_of(node), []);
+    }
+}
+
+#[test]
 fn a_forwarded_put_belongs_to_the_site_of_its_client() {
     let mut cluster = Cluster::connected(3);
     cluster.command(0, pin("m", 1)).unwrap();
@@ -284,6 +297,31 @@ fn an_update_keeps_the_deadline_of_its_read_and_revives_nothing() {
 }
 
 #[test]
+fn an_update_revives_no_deleted_value_whatever_its_lifetime() {
+    for (ttl_ms, recreated) in [(Some(60_000), None), (Some(60_000), Some("new")), (None, Some("new"))] {
+        let mut cluster = Cluster::connected(2);
+        let node = &mut cluster.nodes[0];
+        let update = |node: &mut Node| {
+            let mut commit = with_ttl(put_of("k", "merged"), "k", ttl_ms);
+            commit.edits[0].supersede = Supersede::Shown(node.context("k"));
+            commit.is_update = true;
+            commit
+        };
+        put_for(node, "k", "first", 5_000);
+        let timely = update(node);
+        node.commit(timely).unwrap();
+        assert_eq!(deadline_ms(node, "k", Kind::Mv), Some(ttl_ms.map_or(NEVER, |ttl_ms| node.now.wall_ms + ttl_ms)));
+        let late = update(node);
+        delete(node, "k", Supersede::all()).unwrap();
+        if let Some(value) = recreated {
+            node.put("k", value).unwrap();
+        }
+        assert!(matches!(node.commit(late), Err(Refusal::Outdated { .. })));
+        assert_eq!(node.shown("k"), Vec::from_iter(recreated));
+    }
+}
+
+#[test]
 fn an_update_of_a_value_that_has_expired_beside_another_is_outdated() {
     let mut cluster = Cluster::connected(2);
     cluster.commit(0, put_of("k", "permanent")).unwrap();
@@ -360,8 +398,7 @@ fn no_client_can_write_a_marker() {
     assert_eq!(Node::founded(1).commit(put), Err(ContentsError::ReservedValue.into()));
 }
 
-#[test]
-fn before_the_upgrade_is_finished_a_write_stores_only_what_the_previous_release_reads() {
+fn unfinished_cluster() -> Cluster {
     let mut first = Node::new(1);
     first.handle(Input::Found(key(), Level::FLOOR));
     first.create_keyspace("m", KeyspaceKind::Mv).unwrap();
@@ -370,6 +407,27 @@ fn before_the_upgrade_is_finished_a_write_stores_only_what_the_previous_release_
     let mut cluster = Cluster::over(vec![first, Node::new(2)]);
     cluster.link(0, 1);
     cluster.heal();
+    cluster
+}
+
+#[test]
+fn before_the_upgrade_is_finished_an_unread_value_expires_with_the_put_that_has_beaten_it() {
+    let mut cluster = unfinished_cluster();
+    let node = &mut cluster.nodes[1];
+    node.put("l/k", "read").unwrap();
+    let mut late = with_ttl(put_of("l/k", "late"), "l/k", Some(1_000));
+    late.edits[0].supersede = Supersede::Shown(node.context("l/k"));
+    node.put("l/k", "unread").unwrap();
+    node.commit(late).unwrap();
+    assert_eq!(node.shown("l/k"), ["late"]);
+    assert_eq!(listed(node, "l/k"), ["late", "unread"]);
+    node.advance(1_000);
+    assert_eq!(node.shown("l/k"), ABSENT);
+}
+
+#[test]
+fn before_the_upgrade_is_finished_a_write_stores_only_what_the_previous_release_reads() {
+    let mut cluster = unfinished_cluster();
     let node = &mut cluster.nodes[1];
     for key in ["m/k", "l/k"] {
         put_for(node, key, "v", 60_000);

@@ -119,3 +119,40 @@ fn the_resolution_of_a_field_expires_only_if_all_its_values_did() {
         assert_eq!(record.visible(u64::MAX - 1).siblings(&"/plan".into()).len(), remaining, "{ttl_ms:?}");
     }
 }
+
+#[test]
+fn confirming_that_a_key_is_absent_does_not_beat_a_later_put() {
+    let mut cluster = Cluster::connected(2);
+    cluster.isolate(&[1]);
+    cluster.nodes[1].put("l/k", "old login").unwrap();
+    cluster.live_ms(100);
+    cluster.nodes[0].commit(commit_of("l/k", Action::Delete)).unwrap();
+    cluster.heal();
+    cluster.isolate(&[1]);
+    cluster.live_ms(100);
+    cluster.nodes[1].put("l/k", "new login").unwrap();
+    cluster.live_ms(100);
+    let action = ReviewAction::Resolve { action: Action::Delete, supersede: Supersede::all() };
+    let review = ReviewRequest { keyspace: "l".to_owned(), key: "k".into(), action };
+    let request = cluster.nodes[0].ask(|tag| Input::Review(tag, "ada".to_owned(), review));
+    assert!(cluster.nodes[0].written(request).unwrap().dot.is_some());
+    assert_eq!(cluster.nodes[0].record("l/k").unnamed().len(), 1);
+    cluster.heal();
+    for node in &mut cluster.nodes {
+        assert_eq!(node.shown("l/k"), ["new login"]);
+    }
+}
+
+#[test]
+fn a_chosen_value_keeps_its_own_deadline() {
+    for (chosen, is_left) in [("brief", false), ("permanent", true), ("merged", true)] {
+        let mut node = Node::founded(1);
+        node.commit(with_ttl(commit_of("m/k", Action::Put("brief".into())), "m/k", Some(MINUTE_MS))).unwrap();
+        node.put_over("m/k", "permanent", Supersede::Nothing).unwrap();
+        let supersede = Supersede::Shown(node.context("m/k"));
+        review(&mut node, "ada", b"k", ReviewAction::Resolve { action: Action::Put(chosen.into()), supersede })
+            .unwrap();
+        node.advance(MINUTE_MS);
+        assert_eq!(node.shown("m/k") == [chosen], is_left, "{chosen}");
+    }
+}

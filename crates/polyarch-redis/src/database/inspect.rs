@@ -15,7 +15,7 @@ use crate::records::horizon::hides;
 use crate::records::part::Part;
 use crate::records::scores::{ScoreRule, winning_string};
 use crate::types::as_text;
-use crate::{Aborted, COLLECTIONS, CollectionType, KeyType, with_hidden_increments};
+use crate::{Aborted, COLLECTIONS, CollectionType, KeyType, as_listed};
 
 /// A view of a collection ends after this many elements or bytes.
 const ELEMENTS_MAX: usize = 1_000;
@@ -100,8 +100,7 @@ impl Database<'_> {
             let writes = [of.part()].into_iter().chain(Part::INCREMENTS).flat_map(|part| head.draft.get(part));
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
-        let is_conflicting =
-            with_hidden_increments(&unexpired(&head, head.draft.record())).contested().next().is_some();
+        let is_conflicting = as_listed(&unexpired(&head, head.draft.record())).contested().next().is_some();
         let expiry_dots = head.deadlines().map(|(sibling, _)| sibling.dot).collect();
         Ok(Summary { of: head.of, record, is_conflicting, expiry_dots })
     }

@@ -45,7 +45,7 @@ pub fn increments(record: &Record) -> Vec<Sibling> {
 
 /// The record as the ledger sees it: its hidden increments are siblings of its string, and of scores that a [`ScoreRule`]
 /// merges, it has only the winner.
-pub fn with_hidden_increments(record: &Record) -> Cow<'_, Record> {
+pub fn as_listed(record: &Record) -> Cow<'_, Record> {
     let mut seen = Cow::Borrowed(record);
     if ScoreRule::of(record).is_some()
         && let Some(winner) = winning_string(record)

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_redis::{
-    CopyPosition, EditError, HASH, Indexes, NAME_BYTES_MAX, Place, SORTED_SET, Transaction, Value,
-    with_hidden_increments,
+    CopyPosition, EditError, HASH, Indexes, NAME_BYTES_MAX, Place, SORTED_SET, Transaction, Value, as_listed,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -197,7 +196,7 @@ fn only_different_values_of_a_long_field_conflict_and_its_abbreviation_resolves_
     exchange(&mut one, &mut other);
     let conflicts = |site: &Site| -> BTreeMap<Bytes, usize> {
         let records = site.records.iter();
-        let counts = records.map(|(key, record)| (key.clone(), with_hidden_increments(record).contested().count()));
+        let counts = records.map(|(key, record)| (key.clone(), as_listed(record).contested().count()));
         counts.filter(|(_, count)| *count > 0).collect()
     };
     let open = conflicts(&one);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::Dot;
-use polyarch_redis::{Transaction, Value, with_hidden_increments};
+use polyarch_redis::{Transaction, Value, as_listed};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -95,7 +95,7 @@ impl World {
     }
 
     fn has_conflict(&self, at: usize) -> bool {
-        self.sites[at].records.values().any(|record| with_hidden_increments(record).contested().next().is_some())
+        self.sites[at].records.values().any(|record| as_listed(record).contested().next().is_some())
     }
 
     /// The reply for each set of write sets that a site can have applied. All orders must give the same.

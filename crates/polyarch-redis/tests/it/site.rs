@@ -8,7 +8,7 @@ use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Hlc, HlcClock, Origin, Record};
 use polyarch_redis::{
     Command, HASH, Indexes, Invocation, Operation, Place, Reply, Source, SourcePage, Transaction, Type, Value,
-    with_hidden_increments,
+    as_listed,
 };
 
 /// The key of all commands.
@@ -190,7 +190,7 @@ impl Site {
     pub(crate) fn is_in_ledger(&self, field: &str) -> bool {
         let keys = [Place::head(KEY), Place::element(KEY, HASH, field.as_bytes())];
         let mut records = keys.iter().filter_map(|key| self.records.get(key));
-        records.any(|record| with_hidden_increments(record).contested().next().is_some())
+        records.any(|record| as_listed(record).contested().next().is_some())
     }
 }
 

@@ -225,9 +225,10 @@ impl Target {
         self.declarations.is_same("", &document::read(&value.value), &document::read(&sibling.value))
     }
 
-    /// Whether the key has the exported write itself, or an equal value from another write.
+    /// Whether the key has an equal value. A document with the exported GTID counts too, because a merge can have changed it.
     fn is_present(&self, value: &InputValue, siblings: &[SiblingView]) -> bool {
-        siblings.iter().any(|sibling| Some(sibling.dot) == value.gtid || self.is_equal(value, sibling))
+        let merged = value.gtid.filter(|_| self.kind == KeyspaceKind::Doc);
+        siblings.iter().any(|sibling| Some(sibling.dot) == merged || self.is_equal(value, sibling))
     }
 
     /// Imports a key from the export of a Redis database.
@@ -330,7 +331,8 @@ impl Target {
         Ok(Outcome::Put)
     }
 
-    /// Writes a value. An exported document can be older than a declaration, and is then restored as it was.
+    /// Writes a value. An exported document can be older than a declaration, and concurrent values can exceed the limits of
+    /// their key. They are then restored as they were.
     pub(super) async fn commit(&self, value: &InputValue, fill: impl Fn(Batch) -> Batch) -> Result<Outcome, Error> {
         let is_added = self.has_exported_rows.load(Ordering::Relaxed);
         let has_declarations = !self.declarations.types.is_empty() || !self.declarations.is_empty();
@@ -339,14 +341,16 @@ impl Target {
         } else {
             fill(self.client.batch()).commit().await.map(drop)
         };
-        match written {
-            Err(Error::Refused(Refusal::Document(_))) if has_declarations && value.gtid.is_some() => {}
+        let unrestored = match written {
+            written if value.gtid.is_none() => return written.map(|()| Outcome::Put),
+            Err(Error::Refused(Refusal::Document(_))) if has_declarations => Ok(Outcome::Misfit),
+            Err(full @ Error::Refused(Refusal::RecordTooLong { .. } | Refusal::TooManySiblings { .. })) => Err(full),
             written => return written.map(|()| Outcome::Put),
-        }
+        };
         // The mark of a restore takes the place of the run's.
         self.findings().unmarked += u64::from(self.replaces && self.marks.is_some());
         match fill(self.client.batch()).restoring().commit().await {
-            Err(Error::Refused(Refusal::Forbidden { .. })) => Ok(Outcome::Misfit),
+            Err(Error::Refused(Refusal::Forbidden { .. })) => unrestored,
             written => written.map(|_| Outcome::Put),
         }
     }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use polyarch_crdt::marker::Marker;
 use polyarch_crdt::register::{Kind, Register};
-use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, SealedContext, SessionToken, mv};
+use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, SealedContext, SessionToken};
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::{Response, Supersede};
 use polyarch_model::cluster::catalog::KeyspaceKind;
@@ -474,7 +474,7 @@ impl<'a> Machine<'a> {
         let process = self.nodes[at].process.as_ref().expect("it runs");
         let record = process.reader.get(place).map_err(|error| violation(names::SHOWS, at, error))?;
         let siblings = record.siblings(&FieldPath::opaque());
-        let shown: Vec<(Dot, Hlc, Bytes)> = mv(siblings).iter().map(|s| (s.dot, s.hlc, s.value.clone())).collect();
+        let shown: Vec<(Dot, Hlc, Bytes)> = siblings.iter().map(|s| (s.dot, s.hlc, s.value.clone())).collect();
         let writes = self.model.check_shown(at, key, self.model.nodes[at].durable, &shown)?;
         let register = Register::at(&record, WALL_MS);
         let greatest = registers::winner(&self.model.siblings(writes)).map(|value| value.dot);

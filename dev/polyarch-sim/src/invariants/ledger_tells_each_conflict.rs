@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use polyarch_crdt::Dot;
+use polyarch_crdt::about::{self, WriterId};
 use polyarch_model::model::keyspace::{KeyspaceId, RecordKey};
 use polyarch_model::model::write_set::WriteSet;
 
@@ -75,21 +76,43 @@ pub fn check_values(applied: &[&Rc<Written>], reported: &[Reported], is_excused:
 }
 
 /// Checks at the end that a node has each value that it has `shown` as a sibling: the value is `live` or in the ledger,
-/// whatever happened to the log.
+/// whatever happened to the log. A value that its own writer has overwritten need not be kept.
 pub fn check_shown<'a>(
     server_id: u32,
+    applied: &[&Rc<Written>],
     mut shown: impl Iterator<Item = &'a (FieldKey, Dot)>,
     live: &BTreeMap<FieldKey, BTreeSet<Dot>>,
     reported: &Reported,
 ) -> Checked {
     let is_live = |(place, dot): &(FieldKey, Dot)| live.get(place).is_some_and(|live| live.contains(dot));
-    match shown.find(|value| !is_live(value) && !reported.values.contains(value)) {
+    let overwritten = overwritten_by_their_writers(applied);
+    match shown.find(|value| !is_live(value) && !reported.values.contains(value) && !overwritten.contains(value)) {
         None => Ok(()),
         Some((place, dot)) => {
             let what = format!("node {server_id} has shown {dot} of {place:?} beside others, and has it no more");
             Err(Violation::new(NAME, what))
         }
     }
+}
+
+/// The values that a write with the same stored writer has replaced singly.
+fn overwritten_by_their_writers(applied: &[&Rc<Written>]) -> BTreeSet<(FieldKey, Dot)> {
+    let mut writers = BTreeMap::new();
+    let mut replaced = Vec::new();
+    for written in applied {
+        for change in WriteSet::decode(&written.bytes).expect("it was applied").changes {
+            match (change.field.as_str(), change.effect.value(), &change.supersedes[..]) {
+                (about::FIELD, Some(writer), _) if writer.len() > size_of::<WriterId>() => {
+                    writers.insert((change.record_key(), written.dot), writer.clone());
+                }
+                ("", Some(_), [dot]) => replaced.push((FieldKey::of(&change), *dot, written.dot)),
+                _ => {}
+            }
+        }
+    }
+    let writer = |place: &FieldKey, dot: Dot| writers.get(&(place.key.clone(), dot));
+    replaced.retain(|(place, old, new)| writer(place, *old).is_some_and(|old| Some(old) == writer(place, *new)));
+    replaced.into_iter().map(|(place, old, _)| (place, old)).collect()
 }
 
 fn is_of_clients(place: &FieldKey) -> bool {

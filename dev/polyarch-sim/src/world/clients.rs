@@ -7,7 +7,7 @@ use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::marker::Rank;
 use polyarch_crdt::register::Register;
 use polyarch_crdt::{
-    AppliedSet, CausalContext, Dot, FieldPath, Record, SealedContext, SessionToken, Sibling, counter, mv, seeded_bug,
+    AppliedSet, CausalContext, Dot, FieldPath, Record, SealedContext, SessionToken, Sibling, counter, seeded_bug,
 };
 use polyarch_model::api::documents::RecordRead;
 use polyarch_model::api::edit::{Action, Edit};
@@ -320,7 +320,7 @@ impl World {
         let shown: Vec<SiblingView> = match kind.of_register() {
             Some(kind) => Register::at(&record, ANY_TIME_MS).shown(kind).map(view).collect(),
             None if kind == KeyspaceKind::Counter => counter::shown(&record).iter().map(view).collect(),
-            None => mv(record.siblings(&place.field)).iter().map(view).collect(),
+            None => record.siblings(&place.field).iter().map(view).collect(),
         };
         let mut context = context_of(&record, kind);
         if seeded_bug("context-apart-from-values") {

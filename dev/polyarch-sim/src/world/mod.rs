@@ -739,7 +739,13 @@ impl World {
             // The ledger's invariant would count concurrent expiries, id marks and receipts as conflicts.
             if let Some(mut reported) = self.reported_conflicts(at)?.filter(|_| self.scenario.is_replication()) {
                 ledger_tells_each_conflict::check(server_id, &applied, &mut reported)?;
-                ledger_tells_each_conflict::check_shown(server_id, self.siblings_kept(at), &shown, &reported)?;
+                ledger_tells_each_conflict::check_shown(
+                    server_id,
+                    &applied,
+                    self.siblings_kept(at),
+                    &shown,
+                    &reported,
+                )?;
                 ledgers.push(reported);
             }
         }

@@ -26,8 +26,10 @@ class Current:
     """The values and the deadline of a key when its change was delivered. An absent key has no values."""
 
     values: tuple[bytes, ...] | None
-    """None if the node could not send them. Read the key then."""
+    """None if the node could not send them. Remove the key from a cache then."""
     expires_at: datetime | None
+    deadlines: tuple[datetime | None, ...] = dataclasses.field(default=(), compare=False)
+    """The deadline of each value. A sibling of an `mv` key can expire before the key."""
 
 
 @dataclass(frozen=True)
@@ -309,4 +311,5 @@ def current_of(current: Json | None) -> Current | None:
     if current.get("omitted"):
         return Current(None, None)
     values = tuple(bytes_of(sibling, "value") for sibling in current["siblings"])
-    return Current(values, deadline_of(current))
+    expires_at = deadline_of(current)
+    return Current(values, expires_at, tuple(deadline_of(sibling) or expires_at for sibling in current["siblings"]))

@@ -33,7 +33,7 @@ const ADDED_FIELDS: &[(&str, &[&str])] = &[
     ("KeyspaceSchema", &["is_strict"]),
     ("Query", &["options", "report"]),
     ("QueryPage", &["warnings", "rows"]),
-    ("RecordRead", &["remnants", "deletes"]),
+    ("RecordRead", &["remnants", "deletes", "early_deadlines"]),
     ("ScanRequest", &["is_reverse", "is_stale"]),
     ("SiteReport", &["level_max", "postpones_upgrades"]),
     ("StatePage", &["order", "position"]),

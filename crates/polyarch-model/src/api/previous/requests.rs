@@ -156,7 +156,7 @@ pub(in crate::api) fn interpret(request: &mut Request) {
 pub(in crate::api) fn encode(sent: &ClientRequest) -> Result<Vec<u8>, Refusal> {
     let request = match &sent.request {
         Request::Read(read) => of_read(read.clone())?,
-        Request::Write(Write::Review(review)) if is_restore(review) => return Err(RequestError::NodeTooOld.into()),
+        Request::Write(write) if is_too_new(write) => return Err(RequestError::NodeTooOld.into()),
         Request::Write(write) => of_write(write.clone()),
         Request::Redis(commands) => Extended::Invocations(commands.mode, commands.invocations().to_vec()).into(),
         Request::Admin(admin) => of_admin(admin.clone()),
@@ -166,8 +166,14 @@ pub(in crate::api) fn encode(sent: &ClientRequest) -> Result<Vec<u8>, Refusal> {
     if encoded.is_complete { Ok(encoded.bytes) } else { Err(RequestError::NodeTooOld.into()) }
 }
 
-fn is_restore(review: &ReviewRequest) -> bool {
-    matches!(&review.action, ReviewAction::Resolve { supersede, .. } if supersede.conflict_dots().is_some())
+fn is_too_new(write: &Write) -> bool {
+    match write {
+        Write::Batch(batch) => batch.commit().is_some_and(Commit::has_new_check),
+        Write::Review(review) => {
+            matches!(&review.action, ReviewAction::Resolve { supersede, .. } if supersede.conflict_dots().is_some())
+        }
+        Write::NextIds(_) => false,
+    }
 }
 
 fn of_read(read: Read) -> Result<Either, Refusal> {

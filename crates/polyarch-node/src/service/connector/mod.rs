@@ -324,6 +324,11 @@ impl Connector {
         catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.is_strict(id))
     }
 
+    /// Whether all members have this release, and the cluster uses its features.
+    pub fn is_upgrade_finished(&self) -> bool {
+        self.scope.catalog.borrow().schema().is_upgrade_finished()
+    }
+
     /// Whether the keyspace of this name has documents whose fields can conflict.
     pub fn has_mergeable_documents(&self, keyspace: &str) -> bool {
         let catalog = self.scope.catalog.borrow();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{CausalContext, Dot};
 use polyarch_model::api::causes::ContentsError;
-use polyarch_model::api::commit::{Check, Condition, KeyExpiry};
+use polyarch_model::api::commit::{Condition, KeyExpiry};
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::{Refusal, Supersede};
 use polyarch_model::ledger::can_differ;
@@ -144,7 +144,7 @@ impl<S: Storage> Replica<S> {
         condition: &Condition,
     ) -> Result<Summary, Refusal> {
         match self.summary(keyspace, &condition.key)? {
-            Summary { of: Some(KeyType::Collection(_)), .. } if condition.check != Check::Absent => {
+            Summary { of: Some(KeyType::Collection(_)), .. } if condition.check.compares_values() => {
                 Err(unsupported(&condition.keyspace, "this condition on a hash or another collection"))
             }
             summary => Ok(summary),

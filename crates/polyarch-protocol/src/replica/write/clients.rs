@@ -96,7 +96,8 @@ impl<S: Storage> Replica<S> {
             edits::checked::replace_checked(&mut commit, &self.catalog);
         }
         self.check_conditions(&commit.conditions)?;
-        let intent = Intent { login: login.unwrap_or(Login::NONE), writer, restores: commit.restores() };
+        let login_or_none = login.unwrap_or(Login::NONE);
+        let intent = Intent { login: login_or_none, writer, restores: commit.restores(), is_update: commit.is_update };
         let kind = if commit.is_undo() { EntryKind::Undo } else { EntryKind::Write };
         let changes = if commit.names_edits {
             let changes = self.changes_of(commit.edits.clone(), &commit.expiries, intent);
@@ -195,7 +196,7 @@ impl<S: Storage> Replica<S> {
         &mut self,
         mut edits: Vec<Edit>,
         expiries: &[KeyExpiry],
-        Intent { login, writer, restores }: Intent<'_>,
+        Intent { login, writer, restores, is_update }: Intent<'_>,
     ) -> Result<Edited, Refusal> {
         self.admission().check_edits(&edits, expiries, writer)?;
         self.write_view().check_size(&edits)?;
@@ -205,7 +206,7 @@ impl<S: Storage> Replica<S> {
             self.resolve_redis_edits(&mut edits, expiries, writer == Writer::Reviewer, &mut changes)?;
             check_wire_count(&changes)?;
         }
-        Editor { login, restores, ..self.editor() }.changes(edits, expiries, writer, changes)
+        Editor { login, restores, is_update, ..self.editor() }.changes(edits, expiries, writer, changes)
     }
 
     pub(in crate::replica) fn review(

@@ -154,6 +154,7 @@ impl Node {
         let view = WriteView::new(&self.state, &self.config, &self.catalog, &self.frontier, &self.redis_limits);
         Editor {
             restores: false,
+            is_update: false,
             well_typed: Default::default(),
             login: polyarch_model::api::controls::Login::NONE,
             registers: Default::default(),

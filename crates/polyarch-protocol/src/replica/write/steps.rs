@@ -74,6 +74,7 @@ impl<S: Storage> Replica<S> {
             conflicts: &self.conflicts,
             parsed: &mut self.parsed,
             restores: false,
+            is_update: false,
             well_typed: Default::default(),
             login: Login::NONE,
             registers: Default::default(),

@@ -47,8 +47,8 @@ Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \
 Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_base64\". A document is exported as a read \
 returns it, without the concurrent values of its fields and without its remnants. A note counts the \
 documents with remnants. A set has one line per element. Expired values are \
-omitted, and only a value that expires has a \"deadline_ms\", in Unix milliseconds. From a node, concurrent values \
-of an mv key all get the latest of their deadlines. A document gets the deadline of its last field to expire.
+omitted, and only a value that expires has a \"deadline_ms\", in Unix milliseconds. A document gets \
+the deadline of its last field to expire.
 
 A keyspace of kind redis has these lines, where \"more\" means that the next line continues the key:
   {\"key\", \"redis_type\": \"string\", \"deadline_ms\", \"value\"}
@@ -210,7 +210,8 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
                 }
                 return Ok(exporter.write_rows(key, record, has_documents)?);
             }
-            let line = RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms));
+            let deadlines = record.siblings().iter().map(|sibling| record.early_deadline_ms(sibling).or(deadline_ms));
+            let line = RecordObject::exported(key, record).with_deadlines(deadlines);
             Ok(exporter.write(key, &line)?)
         };
         match view {

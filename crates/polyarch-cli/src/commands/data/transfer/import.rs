@@ -89,7 +89,8 @@ A record is written if its key does not exist. If the key has another value, the
 unless you use --replace. This includes counters and sums: an import sets them and never adds to them. Elements are always \
 added to a set. A record from `polyarch export` has a context. Without --replace, it never replaces a value written \
 after the export. It keeps its deadline, and is omitted if the deadline has passed. A document that is missing a required field is \
-rejected and left out. With the role admin, an exported value is restored even if it does not fit its type or form.
+rejected and left out. With the role admin, an exported value is restored even if it does not fit its type, its form or \
+the limits of its key's siblings.
 
 Of a table that `export --csv` has written from the same keyspace, only the edited cells and the added rows are written. \
 A row is skipped if its key was deleted, or one of its edited fields has changed, since the export. --replace instead \

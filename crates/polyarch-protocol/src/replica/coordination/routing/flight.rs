@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_model::api::causes::RequestError;
 use polyarch_model::api::commit::WriteConcern;
 use polyarch_model::api::redis::{Commands, LARGE_REQUEST_BYTES_MAX};
 use polyarch_model::api::{Refusal, RefusalOutcome, Response, WireLayout, Written};
@@ -300,6 +301,9 @@ fn encode_work(
     layout: WireLayout,
     now: Now,
 ) -> Result<Bytes, Refusal> {
+    if layout == WireLayout::Previous && matches!(work, Work::Commit(commit) if commit.has_new_check()) {
+        return Err(RequestError::NodeTooOld.into());
+    }
     let remaining_ms = queued.deadline_ms.saturating_sub(now.mono_ms);
     let timeout_ms = u32::try_from(remaining_ms - remaining_ms / 5).unwrap_or(u32::MAX);
     let wait_ms = match queued.submission.wait_ms {

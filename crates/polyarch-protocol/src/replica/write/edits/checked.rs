@@ -9,7 +9,7 @@ use polyarch_model::cluster::catalog::{Catalog, KeyspaceKind};
 
 use super::registers::has_one_writer;
 
-/// Lets the edits replace all values whose writer knows them: those with a condition on their key, and those of an undo.
+/// Lets the edits replace all values whose writer knows them: those with a condition on these values, and those of an undo.
 pub(in crate::replica::write) fn replace_checked(commit: &mut Commit, catalog: &Catalog) {
     let is_undo = commit.is_undo();
     if !is_undo && commit.conditions.is_empty() {
@@ -22,7 +22,7 @@ pub(in crate::replica::write) fn replace_checked(commit: &mut Commit, catalog: &
             // The value has the data of other writers, so it must have no owner.
             (KeyspaceKind::Mv, Some(Check::Unchanged(context))) => Supersede::Shown(context.clone()),
             (KeyspaceKind::Mv | KeyspaceKind::Doc, check)
-                if is_undo || check.is_some_and(|check| **check != Check::Absent) =>
+                if is_undo || check.is_some_and(|check| check.compares_values()) =>
             {
                 Supersede::all()
             }
@@ -36,8 +36,9 @@ pub(in crate::replica::write) fn check_update(commit: &Commit, catalog: &Catalog
     for edit in commit.edits.iter().filter(|_| commit.is_update) {
         let Some((id, definition)) = catalog.keyspace(&edit.keyspace) else { continue };
         let is_owned = catalog.ownership(id).is_some_and(|ownership| has_one_writer(ownership, &edit.key));
-        let is_checked = || commit.conditions.iter().any(|one| one.keyspace == edit.keyspace && one.key == edit.key);
-        if definition.kind == KeyspaceKind::Lww && !(is_owned && is_checked()) {
+        let mut conditions = commit.conditions.iter().filter(|one| one.check != Check::Present);
+        let is_checked = is_owned && conditions.any(|one| one.keyspace == edit.keyspace && one.key == edit.key);
+        if definition.kind == KeyspaceKind::Lww && !is_checked {
             return Err(SupersedeError::UpdateInLww { keyspace: definition.name.clone() }.into());
         }
     }

@@ -97,6 +97,7 @@ impl<S: Storage> Editor<'_, S> {
         let siblings = record.siblings(&FieldPath::opaque());
         Ok(match (&condition.check, kind) {
             (Check::Absent, _) => current_dots(&self.kept(record_key, record), kind).is_empty(),
+            (Check::Present, _) => !current_dots(&self.kept(record_key, record), kind).is_empty(),
             (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
                 let read = self.view.open_context(context, record_key)?;
                 read.fields() == current.fields() && read.renewals() == current.renewals()

@@ -99,7 +99,8 @@ impl<S: Storage> Editor<'_, S> {
             let kind = self.view.definition(&expiry.keyspace)?.1.kind;
             let is_put = put_keys.contains(&key);
             let update = match deadline_ms {
-                Some(deadline_ms) if is_put && kind.of_register().is_some() => Update::Written(deadline_ms),
+                // In `lww`, the values that a put has beaten would return after its deadline, so they take that too.
+                Some(deadline_ms) if is_put && kind == KeyspaceKind::Mv => Update::Written(deadline_ms),
                 deadline_ms if is_put && kind == KeyspaceKind::Doc => Update::Rewritten(deadline_ms.unwrap_or(NEVER)),
                 deadline_ms => Update::All(deadline_ms.unwrap_or(NEVER)),
             };

@@ -64,11 +64,13 @@ pub(super) struct Intent<'a> {
     pub(super) writer: Writer,
     /// As [`Commit::restores`].
     pub(super) restores: bool,
+    /// As [`Commit::is_update`].
+    pub(super) is_update: bool,
 }
 
 impl<'a> Intent<'a> {
     pub(super) fn new(login: &'a Login, writer: Writer) -> Self {
-        Self { login, writer, restores: false }
+        Self { login, writer, restores: false, is_update: false }
     }
 }
 
@@ -80,6 +82,8 @@ pub(super) struct Editor<'a, S> {
     pub(super) parsed: &'a mut ParsedWrites,
     /// As [`Commit::restores`].
     pub(super) restores: bool,
+    /// As [`Commit::is_update`].
+    pub(super) is_update: bool,
     /// The new documents whose types the parser has checked.
     pub(super) well_typed: BTreeSet<RecordKey>,
     pub(super) login: &'a Login,
@@ -203,7 +207,7 @@ fn is_counted(change: &Change) -> bool {
 
 /// Whether the client gave the context of a read.
 pub(super) fn gives_context(edits: &[Edit]) -> bool {
-    edits.iter().any(|edit| matches!(edit.supersede, Supersede::Shown(_)) && !edit.supersede.is_all())
+    edits.iter().any(|edit| edit.supersede.context().is_some())
 }
 
 /// Turns the contexts of a certified transaction into conditions.

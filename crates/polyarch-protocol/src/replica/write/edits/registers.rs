@@ -81,12 +81,9 @@ impl<S: Storage> Editor<'_, S> {
         let record = self.staged.record(&target.record_key)?;
         let register = Register::at(&record, self.view.state.wall_ms());
         let path = FieldPath::opaque();
-        let context = match supersede {
-            Supersede::Shown(context) if !supersede.is_all() => {
-                Some(self.view.open_context(context, &target.record_key)?)
-            }
-            Supersede::Nothing => Some(CausalContext::empty()),
-            Supersede::Shown(_) | Supersede::Held => None,
+        let context = match supersede.context() {
+            Some(context) => Some(self.view.open_context(context, &target.record_key)?),
+            None => (*supersede == Supersede::Nothing).then(CausalContext::empty),
         };
         // A context can name a value that has expired since its read, or that has yet to arrive.
         let read =
@@ -108,7 +105,9 @@ impl<S: Storage> Editor<'_, S> {
         let life = match writer {
             Writer::Reviewer => Life::Resolved,
             // The deadline that the value would take may have passed.
-            _ if keeps_deadline && !self.view.state.time().is_lost() => Life::Read,
+            _ if self.view.state.time().is_lost() => Life::New,
+            _ if self.is_update => Life::Updated,
+            _ if keeps_deadline => Life::Read,
             _ => Life::New,
         };
         let deadline_ms = self.registers.deadlines_ms.remove(&target.record_key).map(|(_, deadline_ms)| deadline_ms);
@@ -155,6 +154,8 @@ impl<S: Storage> Editor<'_, S> {
             (None, Replaces::Own(None)) => Err(SupersedeError::Strict { keyspace: keyspace(), key }.into()),
             (None, Replaces::Own(Some(_))) => Err(SupersedeError::OtherWriters { keyspace: keyspace(), key }.into()),
             (None, _) => Ok(replaced),
+            // Concurrent writes can have exceeded the limits, and their values must all return.
+            (Some(_), _) if self.restores && write.kind == Kind::Mv => Ok(replaced),
             (Some(value), _) => match self.check_added_value(register, value, &replaced) {
                 Ok(()) => Ok(replaced),
                 Err(_) if write.kind == Kind::Lww => {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::document::{self, Declarations, FieldEdit, elements, sums};
 use polyarch_crdt::register::Register;
-use polyarch_crdt::{CausalContext, Dot, FieldPath, Record};
+use polyarch_crdt::{CausalContext, Dot, FieldPath, Record, Sibling};
 use polyarch_model::api::causes::ContentsError;
 use polyarch_model::api::edit::{Action, Edit};
 use polyarch_model::api::{Refusal, Supersede};
@@ -89,23 +89,27 @@ impl<S: Storage> Editor<'_, S> {
         let is_delete = edit.action == Action::Delete;
         // No read names the contenders of an absent key. The ledger keeps them all.
         if is_delete && register.is_absent() && register.contenders().nth(1).is_some() {
-            edit.supersede = Supersede::all();
+            edit.supersede = self.context_of(key, register.contenders());
             return Ok(Resolution::Absence);
         }
         let Some(dots) = dots else { return Ok(Resolution::Edit) };
         if is_delete && !register.is_absent() && !register.values().any(|value| dots.contains(&value.dot)) {
             return Err(ContentsError::OutsideConflict.into());
         }
+        edit.supersede = self.context_of(key, register.contenders().filter(|sibling| dots.contains(&sibling.dot)));
+        Ok(Resolution::Edit)
+    }
+
+    /// The context of a read that has seen these siblings of a register.
+    fn context_of<'r>(&self, key: &RecordKey, siblings: impl Iterator<Item = &'r Sibling>) -> Supersede {
         let mut named = Record::default();
-        let live = register.contenders().filter(|sibling| dots.contains(&sibling.dot));
-        named.add_siblings(&FieldPath::opaque(), live.cloned());
+        named.add_siblings(&FieldPath::opaque(), siblings.cloned());
         let cluster_id = self.view.config.cluster_id.to_bytes();
         let scope = context_scope(&cluster_id, key);
-        edit.supersede = match self.view.catalog.cluster_keys().sealing() {
+        match self.view.catalog.cluster_keys().sealing() {
             Some(cluster_key) => Supersede::Shown(CausalContext::of(&named).seal(cluster_key, &scope)),
             None => Supersede::Nothing,
-        };
-        Ok(Resolution::Edit)
+        }
     }
 }
 

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, counter, seeded_bug};
+use polyarch_model::api::Refusal;
 use polyarch_model::api::causes::SupersedeError;
 use polyarch_model::api::edit::{Action, Edit};
-use polyarch_model::api::{Refusal, Supersede};
 use polyarch_model::cluster::catalog::KeyspaceKind;
 use polyarch_model::limits::wire;
 use polyarch_model::model::keyspace::{element_key, elements_prefix};
@@ -43,8 +43,7 @@ impl<S: Storage> Editor<'_, S> {
             return Err(Refusal::NotForCertified { keyspace: name, feature: "conflict resolution".to_owned() });
         }
         let target = EditTarget::new(keyspace, key);
-        let has_context = matches!(supersede, Supersede::Shown(_)) && !supersede.is_all();
-        if has_context && matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
+        if supersede.context().is_some() && matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
             return Err(SupersedeError::NotAccepted { kind: kind.as_str().to_owned() }.into());
         }
         if let Some(register) = kind.of_register() {
