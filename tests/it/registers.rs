@@ -270,7 +270,7 @@ fn each_sibling_has_its_own_deadline(sites: &Sites) {
 
     // An edited line keeps the GTID of the exported value.
     sites.cluster.at_with_input(1, "import timed -", exported.text().replace("permanent", "edited").as_bytes()).ok();
-    assert!(sites.admin(1).values("/keyspaces/timed/keys/k").iter().any(|value| value == "edited"));
+    assert_eq!(sites.admin(1).values("/keyspaces/timed/keys/k"), ["code", "edited"]);
 }
 
 fn an_import_restores_more_siblings_than_a_put_may_add(sites: &Sites) {

@@ -67,7 +67,7 @@ fn of_several_writes_with_one_etag_only_one_succeeds() {
         statuses.sort_unstable();
         assert_eq!(statuses, [200, 412, 412], "{path}");
         api.with("If-None-Match", read.header("etag")).get(path).is(200);
-        api.with("If-Match", "*").call("DELETE", path, "").ok();
+        api.with("If-Match", api.get(path).header("etag")).call("DELETE", path, "").ok();
         api.get(path).fails(404, "not-found");
     }
 }

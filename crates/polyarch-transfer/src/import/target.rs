@@ -265,6 +265,7 @@ impl Target {
         let missing: Vec<&InputValue> =
             record.values.iter().filter(|value| !self.is_present(value, siblings)).collect();
         let is_newer = |sibling: &SiblingView| missing.iter().all(|value| Some(sibling.hlc) > value.hlc);
+        let is_edited = |value: &&InputValue| siblings.iter().any(|sibling| Some(sibling.dot) == value.gtid);
         match self.kind {
             _ if missing.is_empty() => Ok(Outcome::Unchanged),
             KeyspaceKind::Doc if siblings.is_empty() => self.recreate(record, context).await,
@@ -277,8 +278,8 @@ impl Target {
                 self.check_context(record, context).await?;
                 self.put(record, missing.into_iter(), current.shown()).await.map(|_| Outcome::Replaced)
             }
-            _ if missing.len() == record.values.len() => {
-                self.put(record, missing.into_iter(), Supersede::Shown(context.clone())).await
+            _ if missing.len() == record.values.len() || missing.iter().any(is_edited) => {
+                self.put(record, record.values.iter(), Supersede::Shown(context.clone())).await
             }
             // The context would also replace the values that are present.
             _ => self.put(record, missing.into_iter(), Supersede::Nothing).await,

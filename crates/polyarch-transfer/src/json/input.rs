@@ -345,6 +345,8 @@ struct ImportSibling<'a> {
     value_base64: Option<String>,
     gtid: Option<String>,
     hlc: Option<String>,
+    /// The second name is that of a read over HTTP.
+    #[serde(alias = "expires_ms")]
     deadline_ms: Option<u64>,
     #[serde(rename = "server_id")]
     _server_id: Option<IgnoredAny>,

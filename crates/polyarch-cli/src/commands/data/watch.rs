@@ -35,7 +35,8 @@ reads differently, for example because the change has lost a conflict, a note on
 With --json, one line per write:
   {\"cursor\", \"gtid\", \"hlc\", \"token\", \"changes\": [{\"key\", \"op\", \"field\", \"value\", \"supersedes\", \"current\"}]}
 \"op\" is put, delete, add, remove, count or expire. To keep a copy, apply each \"current\" that is not null. It has the \
-key's \"siblings\" and \"expires_ms\" at delivery. If it has \"omitted\": true, read the key with `get --token TOKEN`.
+key's \"siblings\" and \"expires_ms\" at delivery. If it has \"omitted\": true, forget the key, or read it with \
+`get --token TOKEN`. A sibling that expires before its key has its own \"expires_ms\".
 In a document, count with a field is a change of a sum or a move of an element. The elements of declared sets and lists \
 are fields of their own, such as /items/~[id]\"a\"/qty.
 
