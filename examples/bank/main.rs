@@ -51,7 +51,8 @@ async fn serve_customers(branch: &Client, number: usize) -> Result<usize, Error>
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = TestCluster::start(3).await?;
-    let branches = [1, 2, 3].map(|server_id| cluster.client(server_id));
+    // A transfer is repeated until the timeout, and can lose to the other branches for as long as they are busy.
+    let branches = [1, 2, 3].map(|server_id| cluster.client(server_id).with_timeout(Duration::from_mins(2)));
     let [first, _, third] = &branches;
     first.set_voters(&[1, 2, 3]).await?;
     first.create_certified_keyspace("accounts", KeyspaceKind::Lww).await?;
