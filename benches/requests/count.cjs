@@ -1,4 +1,4 @@
-// Counts the instructions that a node spends on Redis requests and on documents. See benches/profiling.md.
+// Counts the instructions that a node spends on Redis requests, registers and documents. See benches/profiling.md.
 
 const fs = require('node:fs');
 const path = require('node:path');
@@ -7,14 +7,16 @@ const { parseArgs } = require('node:util');
 const { DOCUMENT_CASES, documentLoad } = require('./documents.cjs');
 const { recordJobs } = require('./jobs.cjs');
 const { profile, withNode } = require('./node.cjs');
+const { REGISTER_CASES, registerLoad } = require('./registers.cjs');
 const { send } = require('./resp.cjs');
 
 const USAGE = `Usage: node benches/requests/count.cjs [OPTION...] BINARY...
 
 Prints the instructions per operation of each polyarch binary, and their change from the first. Needs valgrind.
 
-  --case NAME         set, lpush, zadd, job, doc-list, doc-list-values, doc-reject, doc-get, doc-patch, doc-put or
-                      doc-put-json; can be repeated (default: all). A job needs BullMQ in NODE_PATH.
+  --case NAME         set, lpush, zadd, job, lww-put, lww-get, mv-put, mv-get, doc-list, doc-list-values, doc-reject,
+                      doc-get, doc-patch, doc-put or doc-put-json; can be repeated (default: all). A job needs BullMQ in
+                      NODE_PATH.
   --commands NUMBER   the commands that are counted (default: 10240)
   --jobs NUMBER       the jobs that are counted (default: 200)
   --documents NUMBER  the documents that are counted (default: 600)
@@ -30,7 +32,7 @@ const COMMANDS = {
     lpush: () => ['LPUSH', 'list', VALUE],
     zadd: (name, number) => ['ZADD', 'sorted', (number * 7919) % 100_000, `element:${name}`],
 };
-const CASES = [...Object.keys(COMMANDS), 'job', ...DOCUMENT_CASES];
+const CASES = [...Object.keys(COMMANDS), 'job', ...REGISTER_CASES, ...DOCUMENT_CASES];
 
 /** @typedef {import('./node.cjs').Load} Load */
 
@@ -129,6 +131,7 @@ async function main() {
 
     const loadOf = async (name) => {
         if (name === 'job') return jobLoad(binaries[0], jobs);
+        if (REGISTER_CASES.includes(name)) return registerLoad(name);
         return DOCUMENT_CASES.includes(name) ? documentLoad(name, documents) : commandLoad(name, commands);
     };
 

@@ -154,4 +154,4 @@ function documentLoad(name, count) {
     };
 }
 
-module.exports = { DOCUMENT_CASES: Object.keys(ROUNDS), documentLoad, sendEach };
+module.exports = { DOCUMENT_CASES: Object.keys(ROUNDS), call, documentLoad, sendEach };
