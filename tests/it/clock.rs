@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::support::clock::Clock;
-use crate::support::{Cluster, eventually};
+use crate::support::{Cluster, eventually, redis};
 use polyarch_client::KeyspaceKind;
 
 /// How long nodes may take to detect that a clock is wrong, or correct again.
@@ -19,7 +19,7 @@ const SKEWED_S: i64 = 300;
 
 /// Starts `nodes` nodes, and returns the adjustable clock of the last one, which is initially correct.
 fn with_a_clock_at_the_last_of(nodes: u32) -> (Cluster, Clock) {
-    let mut cluster = Cluster::start(nodes);
+    let mut cluster = Cluster::start_with(nodes, &redis::open_gateway());
     let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
     let clock = Clock::of(&mut cluster, nodes, &library);
     cluster.node(nodes).stop();
@@ -61,6 +61,33 @@ mod long {
         cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
         cluster.stop();
         cluster.verify_equal_histories();
+    }
+
+    #[test]
+    #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+    fn keys_expire_that_a_cut_off_node_writes_after_its_clock_was_set_back() {
+        for step_s in [-20, -1_800] {
+            let (cluster, clock) = with_a_clock_at_the_last_of(2);
+            cluster.at(2, "keyspace create sessions --kind doc").ok();
+            cluster.redis(2).expect("SET first 1", "OK");
+            cluster.wait_until_equal(&[1, 2], NOTICED_WITHIN);
+            cluster.cut(1, 2);
+            cluster.at(2, r#"put sessions ada {"user":"ada"} --ttl 20s"#).ok();
+            cluster.redis(2).expect("INCR attempts; EXPIRE attempts 20", "1; 1");
+            clock.set_ahead(step_s);
+            eventually("the alarm", NOTICED_WITHIN, || cluster.has_alarm(2, "clock-behind").then_some(()));
+            cluster.at(2, r#"patch sessions ada {"seen":2}"#).ok();
+            cluster.redis(2).expect("INCR attempts", "2");
+
+            let is_expired = |server_id| {
+                cluster.at(server_id, "get sessions ada").code == Some(1)
+                    && cluster.redis(server_id).run("EXISTS attempts") == "0"
+            };
+            clock.set_ahead(0);
+            cluster.mend(1, 2);
+            cluster.wait_until_equal(&[1, 2], NOTICED_WITHIN);
+            eventually("the keys to expire", 2 * NOTICED_WITHIN, || (is_expired(1) && is_expired(2)).then_some(()));
+        }
     }
 
     #[test]

@@ -138,12 +138,18 @@ pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "clock-behind",
         meaning: "The node's clock is more than 5 s behind its own last write.",
-        risk: "Without a link, the node rejects lifetimes. No node deletes expired keys meanwhile.",
-        action: "Set the node's clock, and check its battery. If the clock is correct, it was ahead earlier: \
-            follow `polyarch alarms --explain own-stamps-ahead`.",
-        notes: "If the linked members agree on a time that is not behind the node's last write, the node uses \
-            their time. Without such a time, it accepts every write except one with a lifetime: `HSET` succeeds, \
-            and `EXPIRE` returns an error. Until you set the clock:\n\n\
+        risk: "A node that has lost the time rejects lifetimes. A node that continues from an earlier time stays \
+            wrong if that time was wrong. No node deletes keys that have not expired by this clock.",
+        action: "Set the node's clock, and check its battery. If the clock is correct, it was ahead earlier: run \
+            `polyarch node reset-timestamps SERVER_ID`, with `--force` if no member can confirm the clock.",
+        notes: "If the linked members agree on a time that is not behind the node's last write, the node uses their \
+            time.\n\n\
+            Otherwise, a running node whose clock is set back continues from the earlier time, and lifetimes work as \
+            before. After a step of at most five minutes, its time runs a tenth slower until it meets the clock, and \
+            the alarm ends. After a larger step, it continues until you act or a member agrees with the clock.\n\n\
+            A node has lost the time if it starts with such a clock, or if no member had confirmed the time before a \
+            larger step. It then accepts every write except one with a lifetime: `HSET` succeeds, and `EXPIRE` \
+            returns an error. Until you set the clock:\n\n\
             - No key expires at that site, and expired keys that are not yet deleted reappear.\n\
             - What the site writes has no deadline, even in a key that has one, until a client sets the next \
             deadline.\n\

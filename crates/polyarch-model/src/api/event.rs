@@ -8,6 +8,15 @@ use crate::cluster::topology::Topology;
 use crate::model::keyspace::KeyspaceId;
 use crate::replication::digest_diff::DifferingKey;
 
+/// What supplies the time to a node whose wall clock is behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeSource {
+    /// The linked members.
+    Member,
+    /// The time before the wall clock was set back, and the monotonic clock since then.
+    MonotonicClock,
+}
+
 /// An entry of a node's event log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -289,8 +298,8 @@ pub enum Event {
     ClockBehind {
         /// How far, in milliseconds.
         behind_ms: u64,
-        /// Whether another member has confirmed that, so that the node uses the member's time.
-        is_certain: bool,
+        /// What the node uses instead. Without any, it has lost the time.
+        source: Option<TimeSource>,
     },
     /// The deadlines that release 0.8 had set by a clock that was behind were extended.
     DeadlinesExtended {

@@ -5,7 +5,7 @@ use std::fmt;
 use polyarch_crdt::{Dot, Origin};
 
 use crate::api::conflict_rate::WriteCounts;
-use crate::api::event::{Event, LostEpoch, SNAPSHOT_FAILURES_ALARM};
+use crate::api::event::{Event, LostEpoch, SNAPSHOT_FAILURES_ALARM, TimeSource};
 use crate::api::refusal::{listed, unconfirmed};
 use crate::model::digest::of_all_buckets;
 use crate::text::plural;
@@ -397,12 +397,17 @@ impl fmt::Display for Event {
             ),
             Self::RelayPaused { reason } => write!(f, "other members replicate around this node, because {reason}"),
             Self::RelayResumed => write!(f, "this node relays the writes of other members again"),
-            Self::ClockBehind { behind_ms, is_certain: true } => write!(
+            Self::ClockBehind { behind_ms, source: Some(TimeSource::Member) } => write!(
                 f,
                 "this node's clock is {} s behind, so the node uses the time of another member; set the clock",
                 behind_ms / 1_000
             ),
-            Self::ClockBehind { behind_ms, .. } => write!(
+            Self::ClockBehind { behind_ms, source: Some(TimeSource::MonotonicClock) } => write!(
+                f,
+                "this node's clock was set back by {} s, so the node continues from the earlier time; check the clock",
+                behind_ms / 1_000
+            ),
+            Self::ClockBehind { behind_ms, source: None } => write!(
                 f,
                 "this node's clock is {} s behind its own last write, so it is wrong now or was wrong then; \
                  the node rejects lifetimes until the clock is set or a member supplies the time",

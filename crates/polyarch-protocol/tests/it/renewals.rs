@@ -23,7 +23,7 @@ fn cluster() -> Cluster {
 }
 
 /// Runs a transaction whose commands are separated by `;`, and returns the first reply.
-fn redis(node: &mut Node, commands: &str) -> Value {
+pub(crate) fn redis(node: &mut Node, commands: &str) -> Value {
     let invocations = commands.split("; ").map(|line| Invocation::new(line.split(' ').map(str::to_owned)).unwrap());
     let request =
         node.submit(Work::Commands(Commands::in_database(DatabaseId::default(), invocations).unwrap()).into());

@@ -5,14 +5,17 @@ use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_model::api::Refusal;
 use polyarch_model::api::admin::Command;
 use polyarch_model::api::commit::Idempotency;
+use polyarch_model::api::edit::Action;
 use polyarch_model::api::event::Event;
-use polyarch_model::cluster::catalog::SystemRecord;
+use polyarch_model::cluster::catalog::{KeyspaceKind, SystemRecord};
 use polyarch_model::cluster::clocks::{SuspectClock, suspect_key};
 use polyarch_model::model::keyspace::KeyspaceId;
 use polyarch_model::model::write_set::{Change, Dependencies, Effect, WriteSet};
 use polyarch_protocol::Input;
+use polyarch_redis::Value;
 
-use crate::support::{Cluster, put_of, with_ttl};
+use crate::renewals::redis;
+use crate::support::{Cluster, commit_of, put_of, with_ttl};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -78,6 +81,46 @@ fn a_node_that_has_lost_the_time_rejects_only_lifetimes_until_it_has_the_time() 
         assert_eq!(["l/cart", "l/yesterday"].map(|key| minutes_left(&mut cluster, key)), [Some(60); 2], "{way}");
         assert_eq!(cluster.nodes[SHOP].alarms().contains(&"clock-behind"), way == "link");
     }
+}
+
+#[test]
+fn keys_that_are_written_after_a_step_back_expire_in_time() {
+    for step_ms in [20_000, 2 * HOUR_MS] {
+        let mut cluster = chain();
+        cluster.nodes[0].create_keyspace("d", KeyspaceKind::Doc).unwrap();
+        redis(&mut cluster.nodes[0], "SET first 1");
+        cluster.settle();
+        cluster.isolate(&[SHOP]);
+        let patch = |text: &'static str| commit_of("d/session", Action::Patch(text.into()));
+        redis(&mut cluster.nodes[SHOP], "INCR attempts; HSET cart tea 1; EXPIRE attempts 30; EXPIRE cart 30");
+        cluster.commit(SHOP, with_ttl(patch(r#"{"user": "ada"}"#), "d/session", Some(30_000))).unwrap();
+
+        cluster.nodes[SHOP].now.wall_ms -= step_ms;
+        assert_eq!(redis(&mut cluster.nodes[SHOP], "INCR attempts; HSET cart milk 1"), Value::Integer(2));
+        cluster.commit(SHOP, patch(r#"{"seen": 2}"#)).unwrap();
+        sell(&mut cluster, "l/order", HOUR_MS);
+        assert_eq!(cluster.nodes[SHOP].alarms(), ["clock-behind"]);
+
+        cluster.heal();
+        assert_eq!(["d/session", "l/order"].map(|key| minutes_left(&mut cluster, key)), [Some(1), Some(60)]);
+        cluster.live_ms(31_000);
+        assert_eq!(redis(&mut cluster.nodes[0], "EXISTS attempts cart"), Value::Integer(0), "{step_ms}");
+        assert_eq!(minutes_left(&mut cluster, "d/session"), None, "{step_ms}");
+    }
+}
+
+#[test]
+fn a_forced_reset_ends_a_continued_time() {
+    let mut cluster = chain();
+    cluster.isolate(&[SHOP]);
+    let shop = &mut cluster.nodes[SHOP];
+    shop.now.wall_ms -= 2 * HOUR_MS;
+    shop.put("l/price", "ahead").unwrap();
+    assert!(shop.command(RESET).is_err());
+    assert_eq!(shop.alarms(), ["clock-behind"]);
+    shop.command(Command::ResetTimestamps { force: true }).unwrap();
+    assert_eq!((shop.replica.corrected_time(shop.now), shop.alarms()), (None, Vec::new()));
+    assert_eq!(shop.put("l/price", "right").unwrap().hlc.unwrap().millis(), shop.now.wall_ms);
 }
 
 #[test]

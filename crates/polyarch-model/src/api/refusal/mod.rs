@@ -646,7 +646,7 @@ pub enum Refusal {
     },
     /// A node does not know the time, so it rejects lifetimes and other requests that depend on it. Retryable.
     #[error(
-        "the clock of member {server_id} is {} s behind its own last write, so it cannot set a deadline; nothing was \
+        "the clock of member {server_id} is {} s behind its own last write, so the time is in doubt; nothing was \
          written. Set the clock. If it is correct, run `polyarch node reset-timestamps {server_id} --force`",
         behind_ms / 1_000
     )]

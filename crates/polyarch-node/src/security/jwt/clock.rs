@@ -17,7 +17,7 @@ const PRESUMED_LIFETIME_MS: u64 = 86_400_000;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TokenClock {
     wall_ms: u64,
-    /// The wall clock, or the time of other members.
+    /// The wall clock, or the time that replaces it while it is behind.
     time_ms: u64,
     /// A later time that may be the right one: that of the node's last write, or of another member.
     presumed_ms: Option<u64>,

@@ -3,9 +3,11 @@
 //! 1. A node uses its wall clock, unless that is behind the node's own last write.
 //! 2. Such a clock is wrong now, or was wrong then. If a linked member agrees with it, that write proves nothing any more.
 //! 3. If the linked members that are not behind that write agree with each other, the node uses their time.
-//! 4. Until either happens, the node has lost the time. It rejects lifetimes, and its writes are
+//! 4. Until either happens, a node that has seen its clock step back [continues](Continued) by its monotonic clock, if the
+//!    step was small or a member had confirmed the earlier time.
+//! 5. Any other node has lost the time. It rejects lifetimes, and its writes are
 //!    [undated](polyarch_crdt::Hlc::is_undated), so that no deadline removes them unless its writer had them.
-//! 5. A member's agreement holds until the clock is set. Without it, logins are judged by the latest time in dispute.
+//! 6. A member's agreement holds until the clock is set. Without it, logins are judged by the latest time in dispute.
 //!
 //! No correction changes a deadline. (Rejected: accepting lifetimes, and extending them when the clock is set. Other sites
 //! would act on the wrong deadlines first, and a paused machine looks like a clock that was behind. Also rejected: the
@@ -14,14 +16,16 @@
 //! **Architecture Invariant:** timestamps order only concurrent writes, and can be reset. Deadlines use the replica's
 //! time, and readers get that time from the node's `View`.
 
+mod continued;
 mod steps;
 #[cfg(test)]
 mod tests;
 
 use polyarch_crdt::Hlc;
-use polyarch_model::api::event::Event;
+use polyarch_model::api::event::{Event, TimeSource};
 
 use crate::replica::Now;
+use continued::Continued;
 
 /// A smaller change of a clock is drift or a leap second.
 const STEP_MS_MIN: u64 = 2_000;
@@ -50,6 +54,8 @@ enum Trust {
     Unconfirmed,
     /// A member has agreed with it.
     Confirmed,
+    /// It was set back behind the last write.
+    Continued(Continued),
     /// It is behind the last write, from which a clock with this setting would continue.
     Lost { presumed_setting: i64 },
     /// It is behind the last write, and this far behind the members.
@@ -97,6 +103,7 @@ impl Time {
         match self.trust {
             // A caller can read the clock between its step and the next input.
             Trust::Borrowed { offset_ms } if !self.has_stepped(now) => now.wall_ms.saturating_add(offset_ms),
+            Trust::Continued(time) => time.at(now.mono_ms).max(now.wall_ms),
             _ => now.wall_ms,
         }
     }
@@ -106,9 +113,14 @@ impl Time {
         matches!(self.trust, Trust::Lost { .. })
     }
 
-    /// Whether the wall clock is behind the last write, and no member has agreed with it.
+    /// Whether only the node's monotonic clock supplies the time.
+    fn is_continued(&self) -> bool {
+        matches!(self.trust, Trust::Continued(_))
+    }
+
+    /// Whether the wall clock was behind the last write, and no member has agreed with it.
     pub(in crate::replica) fn distrusts_clock(&self) -> bool {
-        matches!(self.trust, Trust::Lost { .. } | Trust::Borrowed { .. })
+        matches!(self.trust, Trust::Continued(_) | Trust::Lost { .. } | Trust::Borrowed { .. })
     }
 
     /// Whether the wall clock was set after this monotonic time, and no member has agreed with it since.
@@ -130,7 +142,7 @@ impl Time {
             self.stepped_ms = now.mono_ms;
             self.dispute_ms = 0;
             if self.trust != Trust::Absolute {
-                self.trust = Trust::Unconfirmed;
+                self.trust = self.continuation(now, self.evidence(last)).map_or(Trust::Unconfirmed, Trust::Continued);
             }
         }
         self.wall_setting = setting(now.wall_ms, now);
@@ -143,8 +155,20 @@ impl Time {
                 Trust::Lost { presumed_setting: setting(last.millis(), now) }
             }
             Trust::Lost { .. } if !is_behind(now.wall_ms, last) => Trust::Unconfirmed,
+            Trust::Continued(time) if time.at(now.mono_ms) <= now.wall_ms => Trust::Unconfirmed,
             unchanged => unchanged,
         };
+    }
+
+    /// The time after a step of the wall clock, whose former setting is still stored.
+    fn continuation(&self, now: Now, last: Hlc) -> Option<Continued> {
+        let former = Now { wall_ms: now.mono_ms.saturating_add_signed(self.wall_setting), ..now };
+        // A step forward can be a pause of the machine, in which the monotonic clock stood still.
+        if now.wall_ms > former.wall_ms || !is_behind(now.wall_ms, last) || self.is_lost() {
+            return None;
+        }
+        let is_confirmed = matches!(self.trust, Trust::Confirmed | Trust::Borrowed { .. });
+        Continued::new(self.at(former).max(last.millis()), is_confirmed, now)
     }
 
     /// Takes the clocks of the linked members. One that is behind its member's last write proves nothing.
@@ -167,8 +191,9 @@ impl Time {
             let is_agreed = clocks_ms.min().is_some_and(|earliest_ms| latest_ms - earliest_ms <= TOLERANCE_MS);
             if is_agreed && self.dispute_ms > 0 {
                 self.trust = Trust::Borrowed { offset_ms: self.dispute_ms };
-            } else if !self.is_lost() {
-                self.trust = Trust::Unconfirmed;
+            } else if matches!(self.trust, Trust::Borrowed { .. }) {
+                // The members' clocks may have been corrected a little later than this one.
+                self.trust = Continued::new(self.at(now), false, now).map_or(Trust::Unconfirmed, Trust::Continued);
             }
         }
     }
@@ -182,14 +207,13 @@ impl Time {
     }
 
     pub(super) fn alarm(&self, last: Hlc, now: Now) -> Option<Event> {
-        match self.trust {
-            Trust::Borrowed { offset_ms } => Some(Event::ClockBehind { behind_ms: offset_ms, is_certain: true }),
-            Trust::Lost { .. } => Some(Event::ClockBehind {
-                behind_ms: self.evidence(last).millis().checked_sub(now.wall_ms)?,
-                is_certain: false,
-            }),
-            Trust::Absolute | Trust::Unconfirmed | Trust::Confirmed => None,
-        }
+        let (behind_ms, source) = match self.trust {
+            Trust::Borrowed { offset_ms } => (offset_ms, Some(TimeSource::Member)),
+            Trust::Continued(_) => (self.at(now) - now.wall_ms, Some(TimeSource::MonotonicClock)),
+            Trust::Lost { .. } => (self.evidence(last).millis().checked_sub(now.wall_ms)?, None),
+            Trust::Absolute | Trust::Unconfirmed | Trust::Confirmed => return None,
+        };
+        Some(Event::ClockBehind { behind_ms, source })
     }
 
     /// Checks what must hold between two inputs.

@@ -6,7 +6,7 @@ use polyarch_model::cluster::catalog::SystemRecord;
 use polyarch_model::cluster::clocks::reset_key;
 use polyarch_model::storage::Storage;
 
-use super::{CorrectedTime, PeerClock};
+use super::{CorrectedTime, PeerClock, Trust};
 use crate::replica::{Now, Replica};
 
 impl<S: Storage> Replica<S> {
@@ -44,7 +44,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Makes this server's timestamps start again from its time.
+    /// Makes this server's timestamps start again from its time. A continued time ends, so that the wall clock counts.
     ///
     /// A member that has not received a write with a wrong timestamp would lose against it, and no alarm would remain.
     /// Every member must therefore be reachable, which has also checked the clock.
@@ -54,17 +54,26 @@ impl<S: Storage> Replica<S> {
         }
         self.admission().check_writable()?;
         self.tick_time(now);
-        if self.writes.clock.stamps_alarm(&self.config, now).is_none() {
+        let is_continued = self.writes.time().is_continued();
+        if !is_continued && self.writes.clock.stamps_alarm(&self.config, now).is_none() {
             return Ok(self.nothing_written());
-        }
-        if !is_forced {
-            self.check_all_reachable()?;
-            self.write_view().check_knows_time()?;
         }
         let own = self.config.server_id;
         let last = self.writes.clock.last();
+        if !is_forced {
+            self.check_all_reachable()?;
+            if is_continued || self.writes.time().is_lost() {
+                return Err(Refusal::ClockBehind {
+                    server_id: own,
+                    behind_ms: last.millis().saturating_sub(now.wall_ms),
+                });
+            }
+        }
         let greatest = last.max(self.catalog.clocks().resets.get(&own).copied().unwrap_or_default());
         self.writes.clock.restart_after(Hlc::default());
+        if is_continued {
+            self.writes.clock.time.trust = Trust::Unconfirmed;
+        }
         self.writes.note_time(now);
         let written = self.write_system_at(reset_key(own), &SystemRecord::ClockReset(greatest), now);
         if written.is_err() {

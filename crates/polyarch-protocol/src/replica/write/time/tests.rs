@@ -67,7 +67,65 @@ fn an_agreement_lasts_until_the_clock_is_set() {
     meet(&mut time, 0, &[365, 365]);
     assert_eq!(errors(&time, 0), (0, 0));
     time.follow(off_by(-9), LAST);
+    assert!(time.distrusts_clock());
+}
+
+#[test]
+fn a_large_step_back_continues_only_a_confirmed_time() {
+    for is_confirmed in [false, true] {
+        let mut time = started(0);
+        meet(&mut time, 0, &[if is_confirmed { 0 } else { 365 }]);
+        time.follow(off_by(-9), LAST);
+        assert_eq!((errors(&time, -9), time.is_lost()), ((if is_confirmed { 0 } else { -9 }, 0), !is_confirmed));
+    }
+}
+
+#[test]
+fn a_continued_time_outlasts_a_dispute_but_neither_a_pause_nor_an_agreement_with_the_clock() {
+    let continued = || {
+        let mut time = started(0);
+        meet(&mut time, 0, &[0]);
+        time.follow(off_by(-9), LAST);
+        meet(&mut time, -9, &[365, 0]);
+        assert_eq!(errors(&time, -9), (0, 365));
+        time
+    };
+    let mut time = continued();
+    time.follow(off_by(-8), LAST);
     assert!(time.is_lost());
+    let mut time = continued();
+    time.compare(&[PeerClock { offset_ms: 0, stamp: Hlc::default() }], off_by(-9), LAST);
+    assert_eq!(errors(&time, -9), (-9, -9));
+}
+
+#[test]
+fn a_continued_time_never_goes_back_and_slews_only_to_a_small_step() {
+    for (step_ms, continued_seconds) in [(20_000, 200), (600_000, 1_000)] {
+        let mut time = started(0);
+        meet(&mut time, 0, &[0]);
+        let mut times_ms = Vec::new();
+        let mut seconds = 0;
+        for mono_ms in (0..1_000).map(|second| second * 1_000) {
+            let now = Now { wall_ms: TRUE_MS + mono_ms - step_ms, mono_ms };
+            time.follow(now, LAST);
+            times_ms.push(time.at(now));
+            seconds += u32::from(time.is_continued());
+        }
+        assert!(times_ms[0] == TRUE_MS && times_ms.is_sorted());
+        assert_eq!(seconds, continued_seconds, "{step_ms}");
+    }
+}
+
+#[test]
+fn the_time_continues_when_the_clock_that_supplied_it_is_corrected_too() {
+    let now = Now { wall_ms: TRUE_MS - 20_000, mono_ms: 0 };
+    let mut time = started(0);
+    time.follow(now, LAST);
+    for offset_ms in [20_000, 0] {
+        time.compare(&[PeerClock { offset_ms, stamp: LAST }], now, LAST);
+        time.follow(now, LAST);
+        assert_eq!((time.at(now), time.is_continued()), (TRUE_MS, offset_ms == 0));
+    }
 }
 
 #[test]
