@@ -14,7 +14,6 @@ use std::sync::{Arc, OnceLock};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::ring::kx_group;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -205,11 +204,8 @@ pub enum PeerRefusal {
 #[expect(deprecated, reason = "the post-quantum provider needs aws-lc, a second library of cryptography")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    Arc::clone(PROVIDER.get_or_init(|| {
-        // A handshake uses the first group. The default order begins with P-384, which is much slower.
-        let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-        Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() })
-    }))
+    // The order of the groups must stay: a rustls server chooses P-384, and another first group would cost a round trip.
+    Arc::clone(PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())))
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> Vec<u8> {
