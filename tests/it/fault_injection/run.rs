@@ -30,7 +30,8 @@ pub(crate) async fn run(form: &'static str, seed: u64, lasts: Duration) {
         let mut trial = Trial::begin(&mut report, &mut rng, &mut sweep).await;
         let rounds = 2 + trial.rng.below(ROUNDS_MAX - 1);
         for round in 0..rounds {
-            if trial.report.began.elapsed() < lasts {
+            // On a slow machine, the start of the cluster can take all the time.
+            if round == 0 || trial.report.began.elapsed() < lasts {
                 trial = trial.round(round).await;
             }
         }
@@ -167,6 +168,11 @@ impl<'a> Trial<'a> {
 
     /// Stops the cluster and compares the data directories.
     fn end(mut self) {
+        // Without a quiesce, a node could sweep while the others stop. It needs the time, which a wrong clock can have cost.
+        for id in self.testbed.ids() {
+            self.testbed.cluster.at(id, &format!("node reset-timestamps {id} --force")).ok();
+        }
+        self.testbed.cluster.at(self.testbed.ids()[0], "quiesce --all --for 10m --timeout 60s").ok();
         self.testbed.cluster.stop();
         self.testbed.cluster.verify_equal_histories();
         let (gtids, violations) = checks::compare_logs(&self.testbed.data_dirs());
