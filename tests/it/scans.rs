@@ -14,59 +14,6 @@ const SETTINGS: &str = "[storage]\nstate_backend = \"fjall\"\nstate_cache_mib = 
                         [runtime]\nworker_threads = 1\n";
 
 #[tokio::test]
-async fn a_fjall_node_scans_large_values_in_bounded_memory_and_serves_other_clients() {
-    let mut cluster = Cluster::start_with(1, SETTINGS);
-    let client = cluster.client_of(1);
-    for keyspace in ["large", "small"] {
-        client.create_keyspace(keyspace, KeyspaceKind::Mv).await.unwrap();
-    }
-    client.put("small", "key", "value").await.unwrap();
-    for number in 0..VALUES {
-        client.put("large", key(number), vec![number as u8; VALUE_BYTES]).await.unwrap();
-    }
-    // A new process, so that the peak of the writes does not hide that of the scans.
-    cluster.node(1).stop();
-    cluster.node(1).serve();
-    let (client, other) = (cluster.client_of(1), cluster.client_of(1));
-    other.get("small", "key").await.unwrap();
-    let pid = cluster.node(1).pid().unwrap();
-    let before = peak_bytes(pid);
-    let check_memory = |what: &str| {
-        let peak = peak_bytes(pid);
-        assert!(peak < before + GROWTH_BYTES_MAX, "peak memory has grown from {before} to {peak} bytes after {what}");
-    };
-
-    let mut scan = client.scan("large", "");
-    for number in 0..VALUES {
-        let (found, record) = scan.next().await.unwrap().expect("the scan returns every record");
-        assert!(found == key(number) && record.siblings()[0].value == vec![number as u8; VALUE_BYTES]);
-        check_memory("a scan");
-    }
-    assert!(scan.next().await.unwrap().is_none());
-    assert_eq!(count_large_by_buckets(&client).await, VALUES);
-    check_memory("a bucket scan");
-    cluster.polyarch(["backup".as_ref(), cluster.directory().join("backup").as_os_str()]).ok();
-    check_memory("a backup");
-
-    // The deletions stay in the memtable, so one scan request has to skip all values in the state store.
-    for number in 0..VALUES {
-        client.delete("large", key(number)).await.unwrap();
-    }
-    let (mut scan, mut reads) = (client.scan("large", ""), 0);
-    tokio::select! {
-        biased;
-        page = scan.next_page() => assert_eq!(page.unwrap().unwrap().records, []),
-        () = async {
-            loop {
-                other.get("small", "key").await.unwrap().expect("the key exists");
-                reads += 1;
-            }
-        } => {}
-    }
-    assert!(reads >= READS_DURING_SCAN_MIN, "another client completed {reads} reads during the scan");
-}
-
-#[tokio::test]
 async fn pipelined_range_reads_see_earlier_writes_and_keep_their_place() {
     let cluster = Cluster::start(1);
     let client = cluster.client_of(1);
@@ -103,4 +50,65 @@ fn peak_bytes(pid: u32) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     kib.trim_end_matches("kB").trim().parse::<usize>().unwrap() << 10
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_fjall_node_scans_large_values_in_bounded_memory_and_serves_other_clients() {
+        let mut cluster = Cluster::start_with(1, SETTINGS);
+        let client = cluster.client_of(1);
+        for keyspace in ["large", "small"] {
+            client.create_keyspace(keyspace, KeyspaceKind::Mv).await.unwrap();
+        }
+        client.put("small", "key", "value").await.unwrap();
+        for number in 0..VALUES {
+            client.put("large", key(number), vec![number as u8; VALUE_BYTES]).await.unwrap();
+        }
+        // A new process, so that the peak of the writes does not hide that of the scans.
+        cluster.node(1).stop();
+        cluster.node(1).serve();
+        let (client, other) = (cluster.client_of(1), cluster.client_of(1));
+        other.get("small", "key").await.unwrap();
+        let pid = cluster.node(1).pid().unwrap();
+        let before = peak_bytes(pid);
+        let check_memory = |what: &str| {
+            let peak = peak_bytes(pid);
+            assert!(
+                peak < before + GROWTH_BYTES_MAX,
+                "peak memory has grown from {before} to {peak} bytes after {what}"
+            );
+        };
+
+        let mut scan = client.scan("large", "");
+        for number in 0..VALUES {
+            let (found, record) = scan.next().await.unwrap().expect("the scan returns every record");
+            assert!(found == key(number) && record.siblings()[0].value == vec![number as u8; VALUE_BYTES]);
+            check_memory("a scan");
+        }
+        assert!(scan.next().await.unwrap().is_none());
+        assert_eq!(count_large_by_buckets(&client).await, VALUES);
+        check_memory("a bucket scan");
+        cluster.polyarch(["backup".as_ref(), cluster.directory().join("backup").as_os_str()]).ok();
+        check_memory("a backup");
+
+        // The deletions stay in the memtable, so one scan request has to skip all values in the state store.
+        for number in 0..VALUES {
+            client.delete("large", key(number)).await.unwrap();
+        }
+        let (mut scan, mut reads) = (client.scan("large", ""), 0);
+        tokio::select! {
+            biased;
+            page = scan.next_page() => assert_eq!(page.unwrap().unwrap().records, []),
+            () = async {
+                loop {
+                    other.get("small", "key").await.unwrap().expect("the key exists");
+                    reads += 1;
+                }
+            } => {}
+        }
+        assert!(reads >= READS_DURING_SCAN_MIN, "another client completed {reads} reads during the scan");
+    }
 }

@@ -12,11 +12,6 @@ const RENAME: &str = "update shop --rename /qty=/stock --rename /items=/lines --
 /// For each document.
 const PLANNING_MAX: Duration = Duration::from_millis(5);
 
-#[test]
-fn a_killed_rename_loses_and_doubles_no_write_of_a_cut_off_site() {
-    kill_and_repeat(4_000);
-}
-
 fn kill_and_repeat(count: usize) {
     let cluster = shop(2);
     load(&cluster, "shop", &numbered(count, |n| json!({"qty": n, "items": [{"id": 1, "n": 5}], "note": "old"})));
@@ -119,5 +114,11 @@ mod long {
     #[ignore = "long"]
     fn a_killed_rename_of_100_000_documents_loses_and_doubles_nothing() {
         kill_and_repeat(100_000);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_killed_rename_loses_and_doubles_no_write_of_a_cut_off_site() {
+        kill_and_repeat(4_000);
     }
 }

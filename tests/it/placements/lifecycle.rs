@@ -21,51 +21,6 @@ fn wait_for_record(cluster: &Cluster, server_id: u32, status: Option<&str>) {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holders_change_under_load_and_kills_without_a_lost_write() {
-    let (seed, mut rng) = Rng::from_environment();
-    let mut cluster = Cluster::start_holding(&["eu", "eu", ""], "");
-    cluster.create_placement("eu", &[1, 2]);
-    let clients = [1, 2, 3].map(|id| cluster.client_in("eu", id));
-    let writers = Writers::start_paced(&clients, 2, "k", seed, Pace { every: Duration::from_millis(10), padding: 500 });
-
-    cluster.permit(3, "eu");
-    let directory = cluster.directory_of("eu", 3);
-    eventually("node 3 to begin its copy", HELD_WITHIN, || directory.exists().then_some(()));
-    for _ in 0..4 {
-        crash(&mut cluster, 3);
-        tokio::time::sleep(Duration::from_millis(rng.below(400))).await;
-    }
-    wait_for_record(&cluster, 3, Some("active"));
-
-    cluster.at(1, "placement erase eu").exits(3).says("certificate permits");
-    cluster.at(1, "node drain 1").exits(3).says("holds placements");
-    cluster.at(1, "node drain 1 --no-wait --placement eu").ok();
-    crash(&mut cluster, 1);
-    wait_for_record(&cluster, 1, Some("down"));
-    crash(&mut cluster, 1);
-    eventually("node 2 to remove node 1", HELD_WITHIN, || {
-        (cluster.at(2, "node remove 1 --placement eu").code == Some(0)).then_some(())
-    });
-    crash(&mut cluster, 2);
-    cluster.permit(1, "");
-    crash(&mut cluster, 1);
-    cluster.at(1, "placement erase eu").ok();
-    crash(&mut cluster, 1);
-    wait_for_record(&cluster, 1, None);
-    assert!(!cluster.directory_of("eu", 1).exists());
-
-    let history = writers.finish().await;
-    cluster.wait_until_equal_in("eu", &[2, 3]);
-    assert!(history.acked_len() > 100);
-    // Node 3 has a new key, so it cannot reset a connection from before its first restart.
-    for client in [2, 3].map(|id| cluster.client_in("eu", id)) {
-        assert_eq!(history.violations(&client, "k").await, [""; 0], "seed {seed}");
-    }
-    let alarms = cluster.polyarch(["alarms", "--json"]).json_lines();
-    assert!(alarms.iter().all(|alarm| alarm["name"] == "conflict-rate" && alarm["placement"] == "eu"), "{alarms:#?}");
-}
-
 #[test]
 fn a_certificate_without_a_held_placement_loses_no_data() {
     let mut cluster = Cluster::start_holding(&["eu"], "");
@@ -178,5 +133,59 @@ fn a_placement_is_deleted_without_a_change_of_certificates() {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     for id in [1, 2] {
         assert!(cluster.listed("eu", id).is_none() && !cluster.directory_of("eu", id).exists());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn holders_change_under_load_and_kills_without_a_lost_write() {
+        let (seed, mut rng) = Rng::from_environment();
+        let mut cluster = Cluster::start_holding(&["eu", "eu", ""], "");
+        cluster.create_placement("eu", &[1, 2]);
+        let clients = [1, 2, 3].map(|id| cluster.client_in("eu", id));
+        let writers =
+            Writers::start_paced(&clients, 2, "k", seed, Pace { every: Duration::from_millis(10), padding: 500 });
+
+        cluster.permit(3, "eu");
+        let directory = cluster.directory_of("eu", 3);
+        eventually("node 3 to begin its copy", HELD_WITHIN, || directory.exists().then_some(()));
+        for _ in 0..4 {
+            crash(&mut cluster, 3);
+            tokio::time::sleep(Duration::from_millis(rng.below(400))).await;
+        }
+        wait_for_record(&cluster, 3, Some("active"));
+
+        cluster.at(1, "placement erase eu").exits(3).says("certificate permits");
+        cluster.at(1, "node drain 1").exits(3).says("holds placements");
+        cluster.at(1, "node drain 1 --no-wait --placement eu").ok();
+        crash(&mut cluster, 1);
+        wait_for_record(&cluster, 1, Some("down"));
+        crash(&mut cluster, 1);
+        eventually("node 2 to remove node 1", HELD_WITHIN, || {
+            (cluster.at(2, "node remove 1 --placement eu").code == Some(0)).then_some(())
+        });
+        crash(&mut cluster, 2);
+        cluster.permit(1, "");
+        crash(&mut cluster, 1);
+        cluster.at(1, "placement erase eu").ok();
+        crash(&mut cluster, 1);
+        wait_for_record(&cluster, 1, None);
+        assert!(!cluster.directory_of("eu", 1).exists());
+
+        let history = writers.finish().await;
+        cluster.wait_until_equal_in("eu", &[2, 3]);
+        assert!(history.acked_len() > 100);
+        // Node 3 has a new key, so it cannot reset a connection from before its first restart.
+        for client in [2, 3].map(|id| cluster.client_in("eu", id)) {
+            assert_eq!(history.violations(&client, "k").await, [""; 0], "seed {seed}");
+        }
+        let alarms = cluster.polyarch(["alarms", "--json"]).json_lines();
+        assert!(
+            alarms.iter().all(|alarm| alarm["name"] == "conflict-rate" && alarm["placement"] == "eu"),
+            "{alarms:#?}"
+        );
     }
 }

@@ -25,14 +25,6 @@ fn random_commands_get_the_replies_of_redis() {
     compare_with_redis(cluster.redis(1), 180, with_explicit_ids);
 }
 
-#[test]
-#[ignore = "needs redis-server and openssl"]
-fn random_commands_get_the_replies_of_redis_in_a_certified_database_at_a_follower() {
-    let cluster = super::certified::cluster(3, "");
-    let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
-    compare_with_redis(cluster.redis(follower), MIXES.len() as u64, |commands| commands);
-}
-
 /// An active-active database generates sequence numbers that name its server.
 fn with_explicit_ids(mut commands: Vec<Words>) -> Vec<Words> {
     let generated = commands.iter_mut().flatten().filter(|word| word.ends_with("-*"));
@@ -219,4 +211,16 @@ fn sorted(items: &[Value], group_length: usize) -> String {
 fn deadline_step(ttl_seconds: i64) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
     format!("deadline {}", (now + ttl_seconds + DEADLINE_STEP_SECONDS / 2) / DEADLINE_STEP_SECONDS)
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long, and needs redis-server and openssl"]
+    fn random_commands_get_the_replies_of_redis_in_a_certified_database_at_a_follower() {
+        let cluster = crate::redis::certified::cluster(3, "");
+        let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
+        compare_with_redis(cluster.redis(follower), MIXES.len() as u64, |commands| commands);
+    }
 }

@@ -69,20 +69,6 @@ fn with_follower(settings: &str) -> (Cluster, u32) {
 }
 
 #[test]
-fn values_of_16_mib_reach_an_owner_and_its_peers_and_survive_a_restart_and_an_export() {
-    let mut cluster = cluster(2);
-    cluster.redis(1).expect("SET k v", "OK");
-    cluster.at(1, "keyspace pin redis-0 1").ok();
-    cluster.wait_until_equal(&[1, 2], WITHIN);
-    write_many_bytes(&cluster, 2, &[1, 2]);
-    cluster.wait_until_equal(&[1, 2], WITHIN);
-    cluster.node(2).kill();
-    cluster.node(2).serve();
-    cluster.redis(2).expect("EXISTS a; STRLEN b", "0; 16777216");
-    assert!(cluster.at(2, "export redis-0").ok().text().len() > 16 << 20);
-}
-
-#[test]
 fn a_native_write_to_a_database_has_the_limit_of_redis_values() {
     let cluster = cluster(1);
     let mut redis = cluster.redis(1);
@@ -100,13 +86,6 @@ fn a_large_bitmap_is_exported_and_imported_again() {
     redis.expect("DEL day", "1");
     cluster.polyarch_with_input(["import", "redis-0", "-"], file.as_bytes()).ok();
     redis.expect("GETBIT day 50000001; STRLEN day", "1; 6250001");
-}
-
-#[test]
-fn a_transaction_has_more_commands_and_changes_than_a_native_write() {
-    let (cluster, follower) = with_follower(SLOW_ELECTIONS);
-    make_many_changes(&mut cluster.redis(follower), 70_000, 70_000);
-    cluster.wait_until_equal(&VOTERS, WITHIN);
 }
 
 #[test]
@@ -268,5 +247,28 @@ mod long {
         let (cluster, follower) = with_follower(SLOW_ELECTIONS);
         write_many_bytes(&cluster, follower, &VOTERS);
         cluster.wait_until_equal(&VOTERS, WITHIN);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_transaction_has_more_commands_and_changes_than_a_native_write() {
+        let (cluster, follower) = with_follower(SLOW_ELECTIONS);
+        make_many_changes(&mut cluster.redis(follower), 70_000, 70_000);
+        cluster.wait_until_equal(&VOTERS, WITHIN);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn values_of_16_mib_reach_an_owner_and_its_peers_and_survive_a_restart_and_an_export() {
+        let mut cluster = cluster(2);
+        cluster.redis(1).expect("SET k v", "OK");
+        cluster.at(1, "keyspace pin redis-0 1").ok();
+        cluster.wait_until_equal(&[1, 2], WITHIN);
+        write_many_bytes(&cluster, 2, &[1, 2]);
+        cluster.wait_until_equal(&[1, 2], WITHIN);
+        cluster.node(2).kill();
+        cluster.node(2).serve();
+        cluster.redis(2).expect("EXISTS a; STRLEN b", "0; 16777216");
+        assert!(cluster.at(2, "export redis-0").ok().text().len() > 16 << 20);
     }
 }

@@ -111,27 +111,6 @@ async fn a_damaged_node_keeps_writing_while_cut_off_and_then_rebuilds_from_a_mem
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_a_damaged_record_has_stopped_restarts_and_rebuilds() {
-    let (mut cluster, directories) = start_with_pruned_logs(2, SMALL).await;
-    // The new process has no leaf in memory.
-    cluster.node(2).stop();
-    cluster.node(2).serve();
-    cluster.wait_until_linked(WITHIN);
-    // It rebuilds only if a member's heartbeat has shown it that the member has the data.
-    cluster.at(2, "put k heartbeat awaited --write-concern all").ok();
-    cluster.wait_until_linked(WITHIN);
-    flip_bits(&directories[1]);
-    for part in 0..MIB {
-        cluster.at(1, &format!("put k fill-{part}-0 new")).ok();
-    }
-    wait_until_rebuilt(&cluster, 2, &directories[1], "");
-    cluster.wait_until_linked(WITHIN);
-    assert!(cluster.at(2, "events --alarms").ok().text().contains("storage failed"));
-    assert_eq!(cluster.at(2, "get k fill-0-0").ok().text().trim(), "new");
-    assert_has_the_filling(&cluster, 2, "");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rebuild_keeps_unreplicated_writes_and_serves_nothing_before_it_has_the_rest() {
     let (mut cluster, directories) = start_with_pruned_logs(2, SMALL).await;
     cluster.isolate(2);
@@ -274,5 +253,27 @@ mod long {
             cluster.wait_for_group(id, "a quorum", |status| status["has_quorum"] == true);
             cluster.redis(id).expect("SET lock again NX; INCR turns", &format!("nil; {id}"));
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_node_that_a_damaged_record_has_stopped_restarts_and_rebuilds() {
+        let (mut cluster, directories) = start_with_pruned_logs(2, SMALL).await;
+        // The new process has no leaf in memory.
+        cluster.node(2).stop();
+        cluster.node(2).serve();
+        cluster.wait_until_linked(WITHIN);
+        // It rebuilds only if a member's heartbeat has shown it that the member has the data.
+        cluster.at(2, "put k heartbeat awaited --write-concern all").ok();
+        cluster.wait_until_linked(WITHIN);
+        flip_bits(&directories[1]);
+        for part in 0..MIB {
+            cluster.at(1, &format!("put k fill-{part}-0 new")).ok();
+        }
+        wait_until_rebuilt(&cluster, 2, &directories[1], "");
+        cluster.wait_until_linked(WITHIN);
+        assert!(cluster.at(2, "events --alarms").ok().text().contains("storage failed"));
+        assert_eq!(cluster.at(2, "get k fill-0-0").ok().text().trim(), "new");
+        assert_has_the_filling(&cluster, 2, "");
     }
 }

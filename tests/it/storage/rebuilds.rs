@@ -167,21 +167,6 @@ async fn history_through_rebuilds(backend: &str, damaged: &[u32]) {
     }
 }
 
-/// The recovered write sets can be applied only in a second pass, after the snapshot.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_read_after_a_rebuild_has_the_last_unreplicated_write() {
-    let mut cluster = Cluster::prepare(2);
-    let directories = begin_with_pruned_logs(&mut cluster, "fjall").await;
-    cluster.isolate(2);
-    let mut client = Client::new(&mut cluster, 2, 0);
-    client.write(UNREPLICATED);
-    cluster.node(2).stop();
-    request_rebuild(&directories[1]);
-    cluster.on_end(1, 2, &["heal", "--no-wait"]);
-    cluster.node(2).serve();
-    client.write(KEYS as u64);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_meets_damage_while_it_catches_up_rebuilds() {
     let mut cluster = Cluster::prepare(2);
@@ -230,5 +215,21 @@ mod long {
             eventually("the rebuild", WITHIN, || data.join("state.damaged-1").exists().then_some(()));
             cluster.wait_until_linked(WITHIN);
         });
+    }
+
+    /// The recovered write sets can be applied only in a second pass, after the snapshot.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn the_first_read_after_a_rebuild_has_the_last_unreplicated_write() {
+        let mut cluster = Cluster::prepare(2);
+        let directories = begin_with_pruned_logs(&mut cluster, "fjall").await;
+        cluster.isolate(2);
+        let mut client = Client::new(&mut cluster, 2, 0);
+        client.write(UNREPLICATED);
+        cluster.node(2).stop();
+        request_rebuild(&directories[1]);
+        cluster.on_end(1, 2, &["heal", "--no-wait"]);
+        cluster.node(2).serve();
+        client.write(KEYS as u64);
     }
 }

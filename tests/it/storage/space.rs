@@ -52,7 +52,12 @@ async fn sled_and_the_log_shrink_after_a_mass_delete_and_a_dropped_keyspace() {
     space_comes_back("sled").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fjall_and_the_log_shrink_after_a_mass_delete_and_a_dropped_keyspace() {
-    space_comes_back("fjall").await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn fjall_and_the_log_shrink_after_a_mass_delete_and_a_dropped_keyspace() {
+        space_comes_back("fjall").await;
+    }
 }

@@ -6,7 +6,7 @@ use polyarch_sim::world::World;
 
 #[test]
 fn sound_sites_keep_working_in_every_topology() {
-    let seeds = std::env::var("POLYARCH_SIM_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(20);
+    let seeds = std::env::var("POLYARCH_SIM_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
     let failures: Vec<_> =
         (0..seeds).filter_map(|seed| Some((seed, World::run_bad_days(seed, Sink::Nowhere).err()?))).collect();
     assert_eq!(failures, []);

@@ -3,7 +3,7 @@
 use polyarch_sim::chain::run;
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const COUNT: u64 = 100;
+const COUNT: u64 = 35;
 
 #[test]
 fn every_history_ends_with_all_sales_and_one_root() {

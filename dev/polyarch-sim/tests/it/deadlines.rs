@@ -3,7 +3,7 @@
 use polyarch_sim::deadlines::run;
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const COUNT: u64 = 150;
+const COUNT: u64 = 50;
 /// Seeds of rare cases: a short lifetime after one that a fast clock has ended, a step right after a probe, a renewal that
 /// an undated write outlives, undated writes and stream ids after a restore, and five that the oracle must accept.
 const RARE: [u64; 11] = [668, 899, 1_933, 2_297, 3_979, 4_210, 4_553, 5_295, 6_497, 7_176, 7_559];

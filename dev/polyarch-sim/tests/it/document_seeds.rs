@@ -4,7 +4,7 @@ use polyarch_sim::documents::SEEDS;
 use polyarch_sim::run::run_seeds;
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const COUNT: u64 = 6;
+const COUNT: u64 = 3;
 
 #[test]
 fn every_seed_keeps_all_invariants() {

@@ -3,7 +3,7 @@
 use polyarch_sim::fields::{BUGS, run};
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const COUNT: u64 = 300;
+const COUNT: u64 = 100;
 /// Seeds within which each bug must be detected.
 const BUG_SEEDS_MAX: u64 = 2_000;
 

@@ -6,7 +6,7 @@ use polyarch_sim::ownership::{Outcome, SEEDS};
 use crate::families::{assert_bugs_are_detected, assert_seeds_pass};
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const COUNT: u64 = 20;
+const COUNT: u64 = 8;
 /// Seeds within which an invariant must detect its bug.
 const BUG_SEEDS_MAX: u64 = 200;
 

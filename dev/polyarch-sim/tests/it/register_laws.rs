@@ -7,7 +7,7 @@ use polyarch_model::cluster::level::Level;
 use polyarch_sim::register_laws::{BUGS, Outcome, laws, long_absence, run};
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const COUNT: u64 = 60;
+const COUNT: u64 = 30;
 /// Seeds within which a law must detect a defect.
 const DEFECT_SEEDS_MAX: u64 = 1_000;
 

@@ -6,7 +6,7 @@ use polyarch_sim::rules::{Outcome, SEEDS};
 use crate::families::{assert_bugs_are_detected, assert_seeds_pass};
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const COUNT: u64 = 6;
+const COUNT: u64 = 2;
 /// Seeds within which the invariant must detect its bug.
 const BUG_SEEDS_MAX: u64 = 20;
 

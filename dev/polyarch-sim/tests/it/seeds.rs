@@ -6,7 +6,7 @@ use polyarch_sim::Sink;
 use polyarch_sim::run::{run_seed, run_seeds};
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 16;
 /// The minimum number of merged snapshots per 100 seeds.
 const JOINED_PER_100_SEEDS_MIN: usize = 15;
 

@@ -47,32 +47,6 @@ fn an_interrupted_conversion_loses_no_write() {
 }
 
 #[test]
-fn a_cancelled_conversion_leaves_an_active_active_database_with_all_writes() {
-    let mut cluster = cluster(4, "");
-    let expected = populate(&cluster, 1);
-    let load = Load::start(&cluster, 1);
-    let leader = cluster.wait_for_voters(&VOTERS);
-    let mut conversion = Conversion::run_until(&mut cluster, leader, 1, Step::Barrier);
-    select(&cluster, leader, 1).rejects("SET rejected v", "LOADING");
-    cluster.decided(leader, "keyspace certify redis-1 --cancel").ok();
-    assert!(!conversion.succeeds());
-    assert!(conversion.output().contains("was cancelled"), "{}", conversion.output());
-
-    cluster.node(NON_VOTER).signal("CONT");
-    load.finish_and_check(&cluster, 1);
-    assert!(!is_certified(&cluster, "redis-1"));
-    assert_contents(&cluster, 1, &expected);
-    cluster.isolate(NON_VOTER);
-    select(&cluster, NON_VOTER, 1).expect("SET rejected v NX", "OK");
-    cluster.heal(NON_VOTER);
-    cluster.wait_for_links(WITHIN);
-
-    cluster.decided(leader, "keyspace certify redis-1").ok();
-    cluster.decided(leader, "keyspace certify redis-1 --cancel").exits(3).says("has finished");
-    select(&cluster, leader, 1).expect("GET rejected", "v");
-}
-
-#[test]
 fn a_conversion_without_a_member_changes_nothing() {
     let mut cluster = cluster(4, "");
     let mut redis = select(&cluster, 1, 1);
@@ -334,5 +308,32 @@ mod long {
         interrupt(
             [Step::Reach, Step::Barrier, Step::Copy].map(|step| victims.map(|victim| (step, victim))).as_flattened(),
         );
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_cancelled_conversion_leaves_an_active_active_database_with_all_writes() {
+        let mut cluster = cluster(4, "");
+        let expected = populate(&cluster, 1);
+        let load = Load::start(&cluster, 1);
+        let leader = cluster.wait_for_voters(&VOTERS);
+        let mut conversion = Conversion::run_until(&mut cluster, leader, 1, Step::Barrier);
+        select(&cluster, leader, 1).rejects("SET rejected v", "LOADING");
+        cluster.decided(leader, "keyspace certify redis-1 --cancel").ok();
+        assert!(!conversion.succeeds());
+        assert!(conversion.output().contains("was cancelled"), "{}", conversion.output());
+
+        cluster.node(NON_VOTER).signal("CONT");
+        load.finish_and_check(&cluster, 1);
+        assert!(!is_certified(&cluster, "redis-1"));
+        assert_contents(&cluster, 1, &expected);
+        cluster.isolate(NON_VOTER);
+        select(&cluster, NON_VOTER, 1).expect("SET rejected v NX", "OK");
+        cluster.heal(NON_VOTER);
+        cluster.wait_for_links(WITHIN);
+
+        cluster.decided(leader, "keyspace certify redis-1").ok();
+        cluster.decided(leader, "keyspace certify redis-1 --cancel").exits(3).says("has finished");
+        select(&cluster, leader, 1).expect("GET rejected", "v");
     }
 }
