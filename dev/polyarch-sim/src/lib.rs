@@ -15,6 +15,7 @@
 //! - [`fields`]: histories of one document with sums, sets, lists, whole objects and required fields
 //! - [`deadlines`]: histories of lifetimes and renewals under wrong clocks
 //! - [`register_laws`]: histories of `lww` and `mv` keys with deletes, writers, renewals and long absences
+//! - [`life_laws`]: histories of documents and Redis keys that are created, edited, removed and renewed
 //! - [`rules`]: scenarios for merge rules in Lua
 //! - [`documents`]: scenarios for declared forms, shapes and resolutions
 //! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters
@@ -45,6 +46,7 @@ pub mod fault;
 pub mod fields;
 pub mod formation;
 pub mod invariants;
+pub mod life_laws;
 pub mod node;
 pub mod ownership;
 pub mod quiet;

@@ -68,9 +68,9 @@ pub(super) enum Request {
 
 /// What a site has of a key.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Contents {
+pub(crate) struct Contents {
     /// Those that a read returns, and those of the siblings that the ledger lists with them.
-    pub(super) atoms: BTreeSet<usize>,
+    pub(crate) atoms: BTreeSet<usize>,
     /// `None` if the key is absent.
     pub(super) deadline_ms: Option<u64>,
 }
@@ -96,7 +96,7 @@ pub(super) fn setup() -> Vec<Setup> {
     setup
 }
 
-pub(super) fn write_of(response: Response) -> Option<(Dot, Hlc)> {
+pub(crate) fn write_of(response: Response) -> Option<(Dot, Hlc)> {
     match response {
         Response::Written(written) => written.dot.zip(written.hlc),
         Response::Replies(replies) => replies.written.dot.zip(replies.written.hlc),
@@ -216,7 +216,7 @@ impl Form {
     }
 }
 
-fn read_redis(site: &Site, keyspace: KeyspaceId, key: &str, is_number: bool) -> Contents {
+pub(crate) fn read_redis(site: &Site, keyspace: KeyspaceId, key: &str, is_number: bool) -> Contents {
     let key = key.as_bytes();
     let read = Transaction::read_only(site.time_ms()).with(Published(&site.process().reader, keyspace), |database| {
         Ok((database.summary(key)?, database.explain(key)?, database.deadline(key)?))
@@ -232,11 +232,12 @@ fn read_redis(site: &Site, keyspace: KeyspaceId, key: &str, is_number: bool) -> 
     Contents { atoms, deadline_ms }
 }
 
-fn joined(siblings: &[Sibling]) -> String {
+pub(crate) fn joined(siblings: &[Sibling]) -> String {
     siblings.iter().map(|sibling| String::from_utf8_lossy(&sibling.value)).collect::<Vec<_>>().join(" ")
 }
 
-fn texts(text: &str) -> BTreeSet<usize> {
+/// The atoms in a text.
+pub(crate) fn texts(text: &str) -> BTreeSet<usize> {
     let number = |rest: &str| rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok();
     text.split('a').skip(1).filter_map(number).collect()
 }

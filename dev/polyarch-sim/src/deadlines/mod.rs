@@ -4,7 +4,7 @@
 //! continue from a shutdown, run ahead, are set while the node runs or is stopped, and jump after a pause. After each
 //! step, what the sites return is compared with the [laws], which know the true time and none of the merge rules.
 
-mod forms;
+pub(crate) mod forms;
 pub mod laws;
 
 use std::collections::BTreeSet;

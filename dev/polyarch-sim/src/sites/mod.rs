@@ -47,6 +47,8 @@ pub(crate) struct Sites {
     ends: BTreeMap<(usize, LinkId), End>,
     inputs: VecDeque<(usize, Input)>,
     response: Option<Result<Response, Refusal>>,
+    /// Whether background scans run, without which the sweeper finds nothing.
+    scans: bool,
     /// The least and the greatest error of all clocks whose nodes could not tell that they were wrong.
     pub(crate) undetected_errors_ms: (i64, i64),
     /// The latest time that all clocks have shown at once, by which a sweeper may have deleted values.
@@ -61,9 +63,14 @@ impl Sites {
             ends: BTreeMap::new(),
             inputs: VecDeque::new(),
             response: None,
+            scans: true,
             undetected_errors_ms: (0, 0),
             swept_ms: 0,
         }
+    }
+
+    pub(crate) fn without_sweeps(self) -> Self {
+        Self { scans: false, ..self }
     }
 
     /// Initializes the cluster at an upgrade level, and sends the requests of the setup to the first site.
@@ -270,8 +277,8 @@ impl Sites {
                 self.inputs.extend(ends.map(|((at, _), _)| (at, Input::LinkDown(link))));
             }
             Output::ScanBuckets(wanted) => self.inputs.push_back((at, Input::BucketsScanned(process.keys_of(wanted)))),
-            Output::Scan(scan) => self.inputs.push_back((at, Input::Scanned(process.scan(&scan)))),
-            Output::GroupTaken(_) | Output::Event(_) => {}
+            Output::Scan(scan) if self.scans => self.inputs.push_back((at, Input::Scanned(process.scan(&scan)))),
+            Output::Scan(_) | Output::GroupTaken(_) | Output::Event(_) => {}
             Output::ServeMore(..) | Output::FetchSnapshot(_) | Output::Voter(_) => {
                 unreachable!("the cluster is small, keeps its logs, and has no voters")
             }

@@ -10,6 +10,7 @@ mod document_seeds;
 mod exhaustive;
 mod families;
 mod fields;
+mod life_laws;
 mod ownership_seeds;
 mod redis_seeds;
 mod register_laws;
