@@ -41,7 +41,7 @@ fn broken_in_document(known: &Known<'_>, write: &Operation, member: &'static str
         if !stands(&|_| true) {
             return Some(EDITS_OF_THE_REMOVED_ARE_REMNANTS);
         }
-        return (!stands(&|life| known.may_last(life))).then(|| law_of_deadline(write));
+        return (!stands(&|life| known.may_last(life))).then(|| law_of_deadline(write, read));
     }
     let mut later = known.all().filter(|one| one.follows(write)).map(|one| one.request);
     if later.any(|one| one.verb == Verb::Edit(member) && one.object == object) {
@@ -72,7 +72,7 @@ fn broken_in_redis(subject: Subject, known: &Known<'_>, write: &Operation, read:
             one.atom == write.atom || write.follows(one) || (!write.is_undated && write.at_ms < one.deadline_ms())
         };
         let has_ended = |life: &usize| !known.may_last(*life) && known.statements(*life).into_iter().all(covers);
-        return (!stated.is_empty() && stated.iter().all(has_ended)).then(|| law_of_deadline(write));
+        return (!stated.is_empty() && stated.iter().all(has_ended)).then(|| law_of_deadline(write, read));
     }
     let is_replaced =
         known.all().any(|one| one.follows(write) && (overwrites(one) || one.request.verb == Verb::Remove));
@@ -80,8 +80,10 @@ fn broken_in_redis(subject: Subject, known: &Known<'_>, write: &Operation, read:
     (!is_replaced && (is_permanent || stated.iter().any(|life| known.must_last(*life)))).then(|| law_of_survival(write))
 }
 
-fn law_of_deadline(write: &Operation) -> &'static str {
-    if write.is_undated { DEADLINES_NEED_NO_CLOCK } else { WRITES_END_WITH_THEIR_LIVES }
+/// The clock is not the cause if a creation has outlasted the deadline too.
+fn law_of_deadline(write: &Operation, read: &Read) -> &'static str {
+    let is_alone = write.basis.key.is_disjoint(&read.shown);
+    if write.is_undated && is_alone { DEADLINES_NEED_NO_CLOCK } else { WRITES_END_WITH_THEIR_LIVES }
 }
 
 fn law_of_survival(write: &Operation) -> &'static str {
